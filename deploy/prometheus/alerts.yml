@@ -144,6 +144,15 @@ groups:
             | query }}{{ .Labels.node }}{{ end }}
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicamissing
 
+      # No fault makes the digests of equal states differ, so one comparison is proof.
+      - alert: WardlockReplicaDiffers
+        expr: wardlock_replicas_differing > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} of {{ $labels.cluster }} differ from the others"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockreplicadiffers
+
       # Six commits of 50 ms in a row are the silence that starts an election.
       - alert: WardlockDiskSlow
         expr: instance:wardlock_slow_fsyncs:ratio_rate5m > 0.01

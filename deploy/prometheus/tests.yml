@@ -243,6 +243,17 @@ tests:
       - {eval_time: 14m45s, expr: *fired, exp_samples: []}
       - {eval_time: 15m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockReplicaMissing"}', value: 1}]}
 
+  - name: a replica differs until it is replaced
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_replicas_differing{job="wardlock", cluster="c", instance="n1"}'
+        values: 0x39 1x19 0x40
+    promql_expr_test:
+      - {eval_time: 9m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockReplicaDiffers"}', value: 1}]}
+      - {eval_time: 16m, expr: ALERTS, exp_samples: []}
+
   - name: slow fsyncs rise from 0.5 to 5 %
     interval: 15s
     input_series:

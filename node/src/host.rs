@@ -22,6 +22,7 @@
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
 //! - [`conditions`] measures this node and its links, for the timeouts, the planner and `wardlock doctor`.
 //! - [`compaction`] takes snapshots, one at a time, and purges the logs.
+//! - [`comparison`] checks that the replicas of each group have the same state.
 //! - [`budget`] works out how much each shard may grow, and trims histories.
 //! - [`report`] tells the placement group's nodes which groups this node leads.
 //! - [`trouble`] logs failures between the replicas.
@@ -35,6 +36,7 @@ mod backup;
 mod budget;
 mod cluster_version;
 mod compaction;
+mod comparison;
 mod conditions;
 mod context;
 pub(crate) mod culprits;
@@ -212,6 +214,7 @@ impl Host {
         cx.spawn(heartbeat::run(cx.clone(), succession.clone()));
         cx.spawn(conditions::run(cx.clone()));
         cx.spawn(compaction::run(cx.clone()));
+        cx.spawn(comparison::run(cx.clone()));
         cx.spawn(budget::run(cx.clone()));
         cx.spawn(address_check::run(address.clone()));
         cx.spawn(report::run(cx.clone(), replicas.clone(), address.clone(), succession.clone()));

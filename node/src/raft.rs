@@ -7,6 +7,7 @@ mod builder;
 mod catch_up;
 mod config;
 pub mod contacts;
+mod digest;
 mod duty_cycle;
 mod election;
 mod election_timer;
@@ -27,6 +28,7 @@ mod throttle;
 pub(crate) mod timeouts;
 pub mod types;
 
+pub(crate) use self::digest::digest_timeout;
 pub use self::{
     config::{Config, config},
     handle::{LeaderNews, Leadership, LeadershipWatch, LogEnds, Raft, Voter},

@@ -1,5 +1,6 @@
 """Each fault, with the alerts that it must fire. A fault that yields goes on once they fire, and must then end them."""
 
+import re
 import shutil
 import signal
 import socket
@@ -124,6 +125,37 @@ def foreign_certificate(cluster):
     cluster.command("certs", "--dir", cluster.folder / "foreign", "--node", "3")
     cluster.stop(3)
     cluster.start(3, "--certs", cluster.folder / "foreign")
+
+
+def flip_bits(pid, text):
+    """Changes each copy of `text` in the memory of a child process."""
+    with open(f"/proc/{pid}/maps") as maps, open(f"/proc/{pid}/mem", "r+b", buffering=0) as memory:
+        for addresses, permissions, *_ in map(str.split, maps.readlines()):
+            if permissions == "rw-p":
+                start, end = (int(address, 16) for address in addresses.split("-"))
+                memory.seek(start)
+                for found in re.finditer(re.escape(text), memory.read(end - start)):
+                    memory.seek(start + found.start())
+                    memory.write(bytes([text[0] ^ 1]))
+
+
+@fault("ReplicaDiffers", nodes=3, culprit="node=3;")
+def faulty_memory(cluster):
+    """The repair is that of the runbook."""
+    value = "a value that node 3 gets wrong"
+    # A small heap takes less time to search.
+    cluster.restart(3, environment={"MIMALLOC_ARENA_RESERVE": "32MiB"})
+    cluster.call("/config/fragile", {"value": value}, "PUT")
+    # A comparison waits until all replicas have applied the write.
+    cluster.command("cluster", "compare")
+    cluster.pause(cluster.pids[3])
+    flip_bits(cluster.pids[3], value.encode())
+    cluster.resume()
+    until("node 3 differs", lambda: "node 3 differs" in cluster.command("cluster", "compare"))
+    yield
+    cluster.stop(3)
+    shutil.rmtree(cluster.folder / "node-3")
+    cluster.start(3)
 
 
 @fault("LeadersFlap", nodes=3)

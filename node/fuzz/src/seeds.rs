@@ -17,7 +17,7 @@ use wardlock_wire::{
     access::{AccessCall, Credential, PolicySync, Proof},
     backup::{BackupAnswer, BackupCall, BackupId},
     frame::write,
-    internal::{Body, Message, Op, Refusal, RelayCall, Response, Witness},
+    internal::{Body, Comparison, Message, Op, Refusal, RelayCall, Response, Skipped, Witness},
     policy::{Edit, RulesFile},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
@@ -107,6 +107,9 @@ fn all_messages() -> Vec<Message> {
     bodies.push(Body::PolicySync(PolicySync { known: 1, used: vec![[1; 6]] }));
     bodies.push(Body::ConditionV2 { condition: Default::default(), avoids_leadership: true });
     let (from, to) = (ReplicaId(7), ReplicaId(8));
+    let voter = wardlock_placement::Replica { id: to, node: NodeId(2) };
+    let comparison = Comparison::skipped(group, [voter], Skipped::Behind);
+    bodies.extend([Body::Compare(group), Body::Digest { group, to, index: 9 }, Body::Compared(comparison)]);
     let read = RelayCall::of(shard(Op::Read(Query::Session { session })));
     bodies.extend(read.map(|read| Body::Witnessed(Witness { replica: from, vote: VOTE }, read)));
     bodies.extend(requests().into_iter().map(|request| Body::Raft { group, from, to, request }));

@@ -136,6 +136,7 @@ pub mod internal {
     pub use crate::{
         effects::{AnsweredWaiter, Effects},
         machine::{
+            SNAPSHOT_VERSION, encode_comparable,
             jobs::{add_saved_jobs, job_records},
             memory::{ItemBytes, MemoryUsers, added_memory, client_id, history_bytes, memory_bytes, name_prefix},
             restore_from,

@@ -51,7 +51,7 @@ mod waits;
 pub use cut::{Cut, CutPage};
 pub use holdings::{CountCursor, Holdings};
 pub(crate) use lazy_outcome::{LazyFailure, LazyOutcome};
-pub use snapshot::{Frozen, RestoreError, SnapshotSink, restore_from};
+pub use snapshot::{Frozen, RestoreError, SNAPSHOT_VERSION, SnapshotSink, encode_comparable, restore_from};
 pub use usage::{LimitUse, Usage, UsageScan};
 
 /// The replicated state of one shard. See the crate's documentation.

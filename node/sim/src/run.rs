@@ -154,6 +154,7 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     tokio::spawn(hasty::come_and_go(ctx(701, random)));
     let backup = watch::Sender::new(None);
     tokio::spawn(backups::save_on(ctx(801, random), backup.clone()));
+    tokio::spawn(clients::comparisons::compare_on(ctx(901, random)));
     let mut of_access = JoinSet::new();
     if settings.has_access {
         of_access.spawn(access::operate(

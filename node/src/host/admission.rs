@@ -55,6 +55,8 @@ impl Context {
             }
             // It shows the client ids of all sessions.
             Body::BusiestClients => caller.authorize_quietly(&ADMINISTER)?,
+            // It makes all replicas read their whole state.
+            Body::Compare(_) => caller.authorize_quietly(&ADMINISTER)?,
             // A change of the policy gets its line in the audit where it is made.
             Body::Access(call) if !matches!(**call, AccessCall::Introduce | AccessCall::Rights) => {
                 caller.authorize_quietly(&ADMINISTER)?
@@ -79,6 +81,8 @@ impl Context {
             | Body::Relayed(..)
             | Body::RelayClosed(_)
             | Body::Witnessed(..)
+            | Body::Digest { .. }
+            | Body::Compared(_)
             | Body::PolicySync(_) => return Err(only_nodes()),
         }
         reply.set_audience(caller);

@@ -13,7 +13,8 @@ use wardlock_router::findings::Findings;
 use wardlock_wire::internal::Refusal;
 
 use super::{
-    Parts, Start, budget::Budgets, cluster_version::WantedLevels, conditions::Conditions, restrictions::Restrictions,
+    Parts, Start, budget::Budgets, cluster_version::WantedLevels, comparison::Comparisons, conditions::Conditions,
+    restrictions::Restrictions,
 };
 use crate::{
     access::Gate,
@@ -42,6 +43,7 @@ pub(super) struct Context {
     pub(super) memory: Arc<Memory>,
     pub(super) pacer: Arc<Pacer>,
     pub(super) budgets: Budgets,
+    pub(super) comparisons: Comparisons,
     pub(super) conditions: Conditions,
     pub(super) clients: Arc<BusiestClients>,
     pub(super) contacts: Contacts,
@@ -63,6 +65,7 @@ impl Context {
             memory: Arc::default(),
             pacer: Arc::default(),
             budgets: Budgets::default(),
+            comparisons: Comparisons::default(),
             conditions: Conditions::new(&parts),
             clients: Arc::default(),
             contacts: Contacts::default(),

@@ -22,7 +22,7 @@ use wardlock_wire::{
 };
 
 use super::{
-    Host, admission::only_nodes, budget, cluster_version, conditions, culprits, delays, gauges, heartbeat,
+    Host, admission::only_nodes, budget, cluster_version, comparison, conditions, culprits, delays, gauges, heartbeat,
     large_answers::may_be_large,
 };
 use crate::{
@@ -197,6 +197,12 @@ impl Host {
             Body::Health => self.health.answer(reply),
             Body::Delays => delays::answer(&self.cx, reply),
             Body::Metrics => gauges::answer(&self.cx, reply),
+            Body::Compare(group) => comparison::answer(&self.cx, group, reply),
+            Body::Digest { group, to, index } => comparison::answer_digest(&self.cx, group, to, index, reply),
+            Body::Compared(result) => {
+                comparison::record(&self.cx, &result);
+                reply.answer(Ok(Response::Done));
+            }
             Body::BusiestClients => {
                 reply.answer(Ok(Response::BusiestClients(self.cx.clients.rates(self.cx.parts.clock.now()))));
             }
@@ -331,7 +337,8 @@ fn is_open_to_clients(body: &Body) -> bool {
         | Body::Delays
         | Body::Finalize
         | Body::BusiestClients
-        | Body::Metrics => true,
+        | Body::Metrics
+        | Body::Compare(_) => true,
         // `dispatch` has unwrapped these before it asks.
         Body::For(..) | Body::Finish(..) => false,
         Body::Raft { .. }
@@ -346,7 +353,9 @@ fn is_open_to_clients(body: &Body) -> bool {
         | Body::ConditionV2 { .. }
         | Body::Relayed(..)
         | Body::RelayClosed(_)
-        | Body::Witnessed(..) => false,
+        | Body::Witnessed(..)
+        | Body::Digest { .. }
+        | Body::Compared(_) => false,
     }
 }
 

@@ -7,7 +7,7 @@ use wardlock_machine::{Health, Machine, Usage, UsageScan};
 use wardlock_placement::{PLACEMENT, ShardMap};
 use wardlock_wire::internal::Response;
 
-use super::{Host, conditions, context::Context, culprits};
+use super::{Host, comparison, conditions, context::Context, culprits};
 use crate::{
     group::{Group, leader::LeaderView},
     metrics::{self, Sample},
@@ -30,6 +30,7 @@ impl Host {
         sample.add("wardlock_log_bytes", &[], self.cx.parts.log.bytes() as f64);
         sample.add("wardlock_memory_used_bytes", &[], self.cx.memory.state.get() as f64);
         sample.add("wardlock_memory_budget_bytes", &[], self.cx.memory.budget() as f64);
+        sample.add("wardlock_replicas_differing", &[], comparison::differences(&self.cx).len() as f64);
         // A node without replicas or leaderships reports zeros.
         sample.add("wardlock_shards_without_leader", &[], 0.0);
         sample_shard(sample, &Machine::new(), Machine::new().usage(), None, now);

@@ -17,7 +17,9 @@ use wardlock_wire::{
     internal::{Body, Refusal, Response, RouterHeartbeat},
 };
 
-use super::{budget, compaction, conditions, context::Context, culprits, readiness::Readiness, routers::Routers};
+use super::{
+    budget, compaction, comparison, conditions, context::Context, culprits, readiness::Readiness, routers::Routers,
+};
 use crate::access::{
     Caller,
     needs::{ADMINISTER, READ_CLUSTER},
@@ -125,6 +127,7 @@ impl HealthReport {
             unreachable,
             limits,
             findings: [
+                comparison::findings(&self.cx),
                 of_shards.chain(full_session).collect(),
                 conditions::findings(&self.cx),
                 self.cx.findings.collect(),

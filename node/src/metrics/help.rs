@@ -37,6 +37,7 @@ pub(super) fn describe() {
         "wardlock_shard_replicas",
         "Replicas that the shard should have, and that its leader finds present"
     );
+    describe_gauge!("wardlock_replicas_differing", "Replicas here whose state differs from that of other replicas");
     describe_gauge!("wardlock_limit_used_ratio", "Fraction of a hard limit that is in use, in the fullest shard");
     describe_gauge!(
         "wardlock_oldest_seconds",

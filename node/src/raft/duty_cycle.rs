@@ -1,4 +1,4 @@
-//! Paces a thread that encodes or decodes a snapshot, as [background work](crate::pacer::load).
+//! Paces a thread that encodes, decodes or hashes a state, as [background work](crate::pacer::load).
 
 use std::{sync::Arc, time::Duration};
 

@@ -28,11 +28,12 @@ use wardlock_machine::{
     Term,
     internal::{Effects, memory_bytes},
 };
-use wardlock_placement::{Change, GroupId, ShardMap};
+use wardlock_placement::{Change, GroupId, Level, ShardMap};
 use wardlock_wire::internal::legacy;
 
 pub use super::builder::Builder;
 use super::{
+    digest::FreezeRequest,
     duty_cycle::DutyCycle,
     outcomes::Outcomes,
     replica::{Replica, StateMachine, exclusive, lock},
@@ -70,6 +71,7 @@ pub struct Store {
     applied: Option<LogId>,
     /// The bytes of a backlog that were applied since the last yield.
     slice_bytes: u64,
+    freeze_request: Option<FreezeRequest>,
     members: StoredMembership,
     maps: watch::Sender<Arc<ShardMap>>,
     on_fatal: OnFatal,
@@ -107,6 +109,7 @@ impl Store {
             writing: TaskTracker::new().token(),
             applied: None,
             slice_bytes: 0,
+            freeze_request: None,
             members: StoredMembership::default(),
             maps,
             on_fatal,
@@ -155,6 +158,27 @@ impl Store {
             self.replica.applied_index.store(log_id.index, Ordering::SeqCst);
             self.replica.applied_term.store(*log_id.leader_id, Ordering::SeqCst);
         }
+        self.freeze_if_due();
+    }
+
+    pub(super) fn request_freeze(&mut self, request: FreezeRequest) {
+        self.freeze_request = Some(request);
+        self.freeze_if_due();
+    }
+
+    fn freeze_if_due(&mut self) {
+        let applied = self.applied.map(|log_id| log_id.index);
+        if let Some(FreezeRequest { index, reply }) = self.freeze_request.take_if(|it| Some(it.index) <= applied)
+            && Some(index) == applied
+            && !reply.is_closed()
+        {
+            drop(reply.send(exclusive(&self.replica.state.machine).freeze(Level::LATEST)));
+        }
+    }
+
+    /// Describes a snapshot of the current state.
+    fn snapshot_meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() }
     }
 
     fn publish(&self) {
@@ -268,7 +292,7 @@ impl RaftStateMachine<Types> for Store {
             load: Arc::clone(&self.load),
             snapshots: Arc::clone(&self.snapshots),
             on_fatal: Arc::clone(&self.on_fatal),
-            meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() },
+            meta: self.snapshot_meta(),
             state: Some(state),
             _writing: self.writing.clone(),
         }
@@ -296,7 +320,15 @@ impl RaftStateMachine<Types> for Store {
         // The library calls this in the task that applies, so the data stays on the disk.
         let (snapshots, group) = (Arc::clone(&self.snapshots), self.replica.group);
         let meta = self.replica.environment().run_blocking(move || snapshots.load_meta(group)).await?;
-        let meta = meta.map_err(io::Error::other)?.map(snapshot_from_wire).transpose().map_err(io::Error::other)?;
+        let meta = match meta {
+            Ok(meta) => meta.map(snapshot_from_wire).transpose().map_err(io::Error::other)?,
+            // An error would stop the group, although its state is intact. The library gets the description of the
+            // replacement instead, and retries the transfer until that is on the disk.
+            Err(error) => {
+                self.snapshots.mark_damaged(group, &error);
+                Some(self.snapshot_meta())
+            }
+        };
         Ok(meta.map(|meta| Snapshot { meta, snapshot: SnapshotData::Stored(Arc::clone(&self.snapshots), group) }))
     }
 }
@@ -412,6 +444,22 @@ mod tests {
         assert_eq!(snapshots.load_meta(G).unwrap(), None, "the log's writer has not run");
         tokio::spawn(writer.run());
         installing.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_truncation_is_on_disk_before_a_snapshot_that_the_replica_takes() {
+        let (snapshots, maps) = (snapshots(), watch::Sender::new(Arc::default()));
+        let options = Options { journal_pages: 4, ..Options::default() };
+        let (log, writer) = SharedLog::open(InMemoryBackend::new(), options, Arc::new(|_| ())).unwrap();
+        let (mut store, _) = Store::open(log.group(G), Arc::clone(&snapshots), maps, Arc::new(|_| ())).await.unwrap();
+        log.group(G).truncate_after(None).await.unwrap();
+        apply(&mut store, 7, 10);
+        let mut builder = store.get_snapshot_builder().await;
+        let mut building = Box::pin(builder.build_snapshot());
+        assert!(tokio::time::timeout(Duration::from_millis(300), &mut building).await.is_err());
+        assert_eq!(snapshots.load_meta(G).unwrap(), None, "the log's writer has not run");
+        tokio::spawn(writer.run());
+        building.await.unwrap();
     }
 
     /// The only thread for blocking work is occupied, so long work does not complete, and the group must go on.

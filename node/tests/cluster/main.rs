@@ -4,6 +4,7 @@
 mod access;
 mod backup;
 mod catch_up;
+mod comparison;
 mod deadlocks;
 mod dns;
 mod etcd;

@@ -37,12 +37,18 @@ use wardlock_node::{
 };
 use wardlock_placement::{Goal, GroupId, Level, NodeId, ShardMap, hash_name};
 use wardlock_sim::environment;
-use wardlock_wire::{Lane, internal::Body, raft::RaftRequest};
+use wardlock_wire::{
+    Lane,
+    internal::Body,
+    raft::{Payload, RaftRequest},
+};
 
 use crate::log_support::{self, MemDisk};
 
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 pub const SHARDS: u32 = 4;
+/// See [`CallCounts::garbles_for`].
+pub const GARBLED: &[u8] = b"a value that one replica gets wrong";
 pub const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(200),
     election_min: Duration::from_millis(400),
@@ -86,6 +92,10 @@ pub struct CallCounts {
     pub appends_to: Mutex<BTreeMap<NodeId, u64>>,
     /// A node whose replicas hear nothing of Raft. Other calls still reach it.
     pub without_raft: Mutex<Option<NodeId>>,
+    /// A node that gets other bytes for [`GARBLED`] in its log entries, and so applies them differently.
+    pub garbles_for: Mutex<Option<NodeId>>,
+    /// Requests for the digest of a replica.
+    pub digests: AtomicU64,
 }
 
 struct CountingTransport {
@@ -97,7 +107,10 @@ struct CountingTransport {
 impl Transport for CountingTransport {
     wardlock_link::internal::released_methods!(Transport);
 
-    fn send(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
+    fn send(&self, to: NodeId, lane: Lane, mut body: Body) -> PendingReply {
+        if *self.calls.garbles_for.lock().unwrap() == Some(to) {
+            garble(&mut body);
+        }
         let without_raft = *self.calls.without_raft.lock().unwrap();
         if matches!(body, Body::Raft { .. } | Body::Hibernating(_))
             && [Some(self.node), Some(to)].contains(&without_raft)
@@ -112,6 +125,7 @@ impl Transport for CountingTransport {
             Body::Raft { request: RaftRequest::Append { .. }, .. } => Some(&self.calls.appends),
             Body::Raft { request: RaftRequest::SnapshotEnd { .. }, .. } => Some(&self.calls.snapshots),
             Body::Confirm(_) => Some(&self.calls.confirms),
+            Body::Digest { .. } => Some(&self.calls.digests),
             _ => None,
         };
         if to != self.node && matches!(&body, Body::Raft { request: RaftRequest::Append { .. }, .. }) {
@@ -125,6 +139,19 @@ impl Transport for CountingTransport {
 
     fn level(&self, node: NodeId) -> Option<Level> {
         self.inner.level(node)
+    }
+}
+
+fn garble(body: &mut Body) {
+    let Body::Raft { request: RaftRequest::Append { entries, .. }, .. } = body else { return };
+    for entry in entries {
+        if let Payload::Data(data) = &mut entry.payload
+            && let Some(at) = data.windows(GARBLED.len()).position(|bytes| bytes == GARBLED)
+        {
+            let mut changed = data.to_vec();
+            changed[at] ^= 1;
+            *data = changed.into();
+        }
     }
 }
 

@@ -4,5 +4,5 @@
 
 pub use crate::{
     compat::{command_from_released, outcome_into_released},
-    messages::{Message, call::*, legacy, level::log_level, reply::*, requests::*},
+    messages::{Message, call::*, comparison::*, legacy, level::log_level, reply::*, requests::*},
 };

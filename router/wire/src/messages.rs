@@ -5,6 +5,7 @@
 //! connection.
 
 pub(crate) mod call;
+pub(crate) mod comparison;
 pub mod legacy;
 pub(crate) mod level;
 pub(crate) mod parts;

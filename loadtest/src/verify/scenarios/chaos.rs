@@ -15,7 +15,7 @@
 //! 2. the online check saw a violation (two holders, a token that falls, an early end, a stale read), a watch broke a
 //!    law, or watches had gaps in most histories;
 //! 3. the cluster does not recover in time after a fault, or a dead client's lock does not become free in time;
-//! 4. a node ends by itself;
+//! 4. a node ends by itself, or the [`replicas`] of a shard differ;
 //! 5. too few operations were answered without a fault, or a kind of fault was too rare: such a run proves nothing.
 //!
 //! The run names the faults that this machine does not allow, and fails if they were requested by name. Disks and
@@ -39,6 +39,7 @@ mod outcome;
 mod pool;
 mod probe;
 pub(crate) mod recheck;
+mod replicas;
 mod schedule;
 mod sockets;
 mod verdict;
@@ -70,6 +71,7 @@ use self::{
     outcome::Outcome,
     pool::Pool,
     probe::Probes,
+    replicas::Compared,
     schedule::{Planned, Schedule},
     verdict::{find_failures, find_watch_failures, too_little},
 };
@@ -111,7 +113,7 @@ Examples:
 /// sometimes two at once. After each fault every shard must serve again.
 ///
 /// Exit status: 0, or 1 if a history is not linearizable or has no verdict, a watch missed or duplicated an event, a
-/// guarantee was broken, the cluster did not recover, or too little happened.
+/// guarantee was broken, replicas differ, the cluster did not recover, or too little happened.
 #[derive(Args, Clone, Debug)]
 #[group(id = "chaos")]
 #[command(after_help = EXAMPLES)]
@@ -243,6 +245,7 @@ async fn chaos(
     let rng = FastRng::new(!seed);
     let heal = options.recovery_timeout;
     let mut progress = ChaosProgress::default();
+    let mut compared = Compared::default();
     let stopped = {
         let mut injector = Injector { cluster: &mut *cluster, client, pool: &context.pool, probes: &probes, heal, rng };
         let striking = inject_faults(options, kinds, seed, (&context, &checker), &mut injector, &mut progress);
@@ -250,6 +253,7 @@ async fn chaos(
             injected = striking => injected.err(),
             probed = probes.run(&context) => Some(probed.err().context("the probes have stopped")?),
             () = close_names(&context, &checker, &mut reads, false) => None,
+            () = compared.run(context.pool.nth(0)) => None,
         }
     };
     context.stop.store(true, Ordering::Relaxed);
@@ -263,6 +267,8 @@ async fn chaos(
     if failures.is_empty() {
         failures.extend(held_locks(&context, seed, options.ttl).await);
     }
+    compared.compare(context.pool.nth(0)).await;
+    failures.extend(compared.differences.values().cloned());
     context.history().retire_all();
     if timeout(FINISH, close_names(&context, &checker, &mut reads, true)).await.is_err() {
         failures.push("not every lock could be read at the end".to_owned());
@@ -315,6 +321,7 @@ async fn chaos(
         watched,
         safety_violations: violations,
         safety_examples: examples,
+        compared,
         network: cluster.net()?.carried(),
         sums: outcome::sums(&progress.injected),
         faults: progress.injected,

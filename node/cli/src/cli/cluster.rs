@@ -2,6 +2,7 @@
 
 pub(super) mod can_stop;
 mod clients;
+mod compare;
 pub(super) mod members;
 pub(super) mod recover;
 pub(super) mod survey;
@@ -42,6 +43,7 @@ enum ClusterCommand {
     #[command(after_help = "Shard 0 is the placement group.\n\nExample:\n  wardlock cluster shards")]
     Shards,
     Clients(clients::ClientsArgs),
+    Compare(compare::CompareArgs),
     CanStop(can_stop::CanStopArgs),
     /// Finish an upgrade by raising the cluster version to the latest. No node can be rolled back afterwards.
     ///
@@ -84,6 +86,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
         }
         ClusterCommand::Shards => shards(&Cluster::read(&connect.await?).await.map_err(Failure::error)?, output),
         ClusterCommand::Clients(command) => clients::run(&connect.await?, &command, output).await,
+        ClusterCommand::Compare(command) => compare::run(&connect.await?, &command, output).await,
         ClusterCommand::CanStop(command) => can_stop::run(&command, &args.server).await,
         ClusterCommand::Finalize => {
             let client = connect.await?;

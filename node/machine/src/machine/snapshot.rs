@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::*;
 
-pub use self::frozen::{Frozen, SnapshotSink};
+pub use self::frozen::{Frozen, SnapshotSink, encode_comparable};
 use self::steps::Steps;
 use crate::{
     collections::{shared_map::SharedMap, table::LockHandle},
@@ -44,6 +44,9 @@ const OWNED: u16 = 7;
 const OWNERLESS: u16 = 6;
 /// The oldest version that is read. It has no [`Times`].
 const OLDEST: u16 = 5;
+
+/// The latest version of the encoding.
+pub const SNAPSHOT_VERSION: u16 = VERSION;
 
 /// The reason why bytes are not a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wardlock_client::{
     AdminError, Client, LockError,
-    internal::{busiest_clients, delays, finalize},
+    internal::{busiest_clients, compare_replicas, delays, finalize},
 };
 use wardlock_machine::internal::*;
 use wardlock_placement::{GroupId, NodeId};
@@ -54,6 +54,9 @@ fn keys_trims_and_operators_calls_need_their_rights() {
         assert!(matches!(delays(&team, NodeId(1), TIMEOUT).await, Err(Error::Denied(_))));
         assert!(matches!(busiest_clients(&team, 1, TIMEOUT).await, Err(Error::Denied(_))));
         busiest_clients(&guarded.admin, 1, TIMEOUT).await.unwrap();
+        let shards = [GroupId(1)].into();
+        assert!(matches!(compare_replicas(&team, &shards, TIMEOUT).await, Err(Error::Denied(_))));
+        assert!(compare_replicas(&guarded.admin, &shards, TIMEOUT).await.unwrap()[0].is_equal());
         finalize(&guarded.admin, TIMEOUT).await.unwrap();
         delays(&guarded.admin, NodeId(1), TIMEOUT).await.unwrap();
     });

@@ -16,6 +16,7 @@
 
 mod access;
 pub(crate) mod cluster;
+pub(crate) mod comparison;
 mod deadlocks;
 mod members;
 mod stats;

@@ -117,6 +117,7 @@ pub use self::{
 pub mod internal {
     pub use crate::{
         admin::cluster::{BusiestClients, busiest_clients, delays, finalize, node_metrics, send_heartbeat},
+        admin::comparison::compare_replicas,
         background::in_background,
         client::with_clocks,
         clock::{WallClock, less_drift},

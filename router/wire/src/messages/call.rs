@@ -9,6 +9,7 @@ use wardlock_protocol::{
     internal::{Command, Query},
 };
 
+use super::comparison::Comparison;
 use crate::{
     Finding, IdleGroup, LeaderQuery, LeadershipClaim, Presence, Report,
     access::{AccessCall, Credential, PolicySync},
@@ -114,6 +115,19 @@ pub enum Body {
     },
     /// A router's sign of life, to each node.
     RouterHeartbeat(RouterHeartbeat),
+    /// Asks a group's leader to compare the states of its replicas now.
+    Compare(GroupId),
+    /// Asks a replica for the digest of its state. Only nodes send it.
+    Digest {
+        /// The replica's group.
+        group: GroupId,
+        /// The replica. A node that hosts another replica of the group refuses.
+        to: ReplicaId,
+        /// The last log entry in the state.
+        index: u64,
+    },
+    /// The result of a comparison, from the leader to each voter. Only nodes send it.
+    Compared(Comparison),
 }
 
 /// Lets the nodes notice a router that has crashed, is cut off or keeps restarting.
@@ -208,6 +222,8 @@ pub enum ClientCall {
     BusiestClients,
     /// [`Body::Metrics`].
     Metrics,
+    /// [`Body::Compare`].
+    Compare(GroupId),
 }
 
 /// A call of a client inside another message.
@@ -286,6 +302,7 @@ impl From<ClientCall> for Body {
             ClientCall::Finalize => Body::Finalize,
             ClientCall::BusiestClients => Body::BusiestClients,
             ClientCall::Metrics => Body::Metrics,
+            ClientCall::Compare(group) => Body::Compare(group),
         }
     }
 }
@@ -313,6 +330,7 @@ impl Body {
             Body::Finalize => ClientCall::Finalize,
             Body::BusiestClients => ClientCall::BusiestClients,
             Body::Metrics => ClientCall::Metrics,
+            Body::Compare(group) => ClientCall::Compare(group),
             Body::Raft { .. }
             | Body::Map { .. }
             | Body::Report(_)
@@ -331,6 +349,8 @@ impl Body {
             | Body::Relayed(..)
             | Body::RelayClosed(_)
             | Body::Witnessed(..)
+            | Body::Digest { .. }
+            | Body::Compared(_)
             | Body::PolicySync(_) => return Err(self),
         };
         Ok(Box::new(call))

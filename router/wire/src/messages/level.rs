@@ -36,7 +36,7 @@ impl Body {
             Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients | Body::Metrics => {
                 Level::EXTENSIBLE
             }
-            Body::ConditionV2 { .. } => Level::PREFERENCE,
+            Body::ConditionV2 { .. } | Body::Compare(_) | Body::Digest { .. } | Body::Compared(_) => Level::PREFERENCE,
             Body::Relay(_, inner) | Body::Relayed(_, inner) | Body::Witnessed(_, inner) => {
                 inner.call().level().max(Level::EXTENSIBLE)
             }
@@ -54,6 +54,7 @@ impl ClientCall {
             }
             ClientCall::Health | ClientCall::Delays => Level::HEALTH,
             ClientCall::Finalize | ClientCall::BusiestClients | ClientCall::Metrics => Level::EXTENSIBLE,
+            ClientCall::Compare(_) => Level::PREFERENCE,
         }
     }
 }

@@ -9,9 +9,12 @@ use wardlock_protocol::{
     internal::{Answer, Outcome},
 };
 
-use super::ClientRates;
 #[cfg(doc)]
 use super::{Body, Op};
+use super::{
+    ClientRates,
+    comparison::{Comparison, Digest, Skipped},
+};
 use crate::{
     ClientCertificate, KeptAlive, LeaderAnswer, NodeHealth, Pulse, Standing, Status,
     access::{AccessAnswer, PolicyUpdate},
@@ -88,6 +91,10 @@ pub enum Response {
     BusiestClients(Vec<ClientRates>),
     /// To [`Body::Metrics`], in the text format of Prometheus.
     Metrics(String),
+    /// To [`Body::Compare`]; `None` if the node does not lead the group.
+    Comparison(Option<Comparison>),
+    /// To [`Body::Digest`].
+    Digest(Result<Digest, Skipped>),
 }
 
 impl Response {

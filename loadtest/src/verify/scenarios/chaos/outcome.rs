@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use serde::Serialize;
 
-use super::{checker::Checked, history::Counts, inject::InjectedFault};
+use super::{checker::Checked, history::Counts, inject::InjectedFault, replicas::Compared};
 use crate::{
     cluster::{FaultKind, net::Carried},
     report::stats::{Spread, or_dash},
@@ -33,6 +33,7 @@ pub(super) struct Outcome {
     /// The violations that the online check found.
     pub(super) safety_violations: u64,
     pub(super) safety_examples: Vec<String>,
+    pub(super) compared: Compared,
     pub(super) network: Carried,
     pub(super) faults: Vec<InjectedFault>,
     pub(super) sums: Vec<Sum>,
@@ -168,6 +169,8 @@ pub(super) fn text(outcome: &Outcome) -> String {
         watched.broken,
         outcome.safety_violations,
     );
+    let Compared { equal, differences } = &outcome.compared;
+    let _ = writeln!(text, "{equal} comparisons found a shard's replicas equal; {} shards differ", differences.len());
     let examples = [&checked.examples, &checked_paths.examples, &watched.examples, &outcome.safety_examples];
     for example in examples.into_iter().flatten() {
         let _ = writeln!(text, "\n{example}");

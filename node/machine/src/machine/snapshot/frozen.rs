@@ -94,17 +94,17 @@ impl Frozen {
     /// Passes the bytes of [`Machine::snapshot`] to `sink`, in small pieces. It also gets empty ones while the locks
     /// are sorted, so that it can slow down that work too.
     pub fn encode(self, sink: &mut dyn SnapshotSink) {
-        self.encode_as(OWNERLESS, sink);
+        self.encode_as(OWNERLESS, true, sink);
     }
 
     /// The same for [`Machine::oldest_snapshot_into`].
     pub fn encode_oldest(self, sink: &mut dyn SnapshotSink) {
-        self.encode_as(OLDEST, sink);
+        self.encode_as(OLDEST, true, sink);
     }
 
     /// Writes tables in the order of their keys, because their own order differs between replicas. Each part is dropped
     /// once it is written, so that the machine stops copying it.
-    fn encode_as(self, ownerless: u16, sink: &mut dyn SnapshotSink) {
+    fn encode_as(self, ownerless: u16, with_history: bool, sink: &mut dyn SnapshotSink) {
         let Frozen {
             counters,
             locks,
@@ -133,8 +133,11 @@ impl Frozen {
         out.flush();
         out.sink.begin_values();
         out.put(configs);
-        out.put((events, services, hooks, sets, txns, &trails));
-        if version > OLDEST {
+        out.put((events, services, hooks, sets, txns));
+        if with_history {
+            out.put(&trails);
+        }
+        if with_history && version > OLDEST {
             out.put(Times { renewed, ended: trails.lengths(), silent });
         }
         if version >= OWNED {
@@ -145,6 +148,15 @@ impl Frozen {
         }
         out.flush();
     }
+}
+
+/// Passes to `sink` the bytes that must be equal on all replicas after the same log entry.
+///
+/// These are the snapshot without the histories of locks and without the times that the oldest form lacks. A replica
+/// that was once restored from that form has estimates of the times, and its histories lack the reasons of breaks. No
+/// command's effect on the remaining state depends on either.
+pub fn encode_comparable(state: Frozen, sink: &mut dyn SnapshotSink) {
+    state.encode_as(OWNERLESS, false, sink);
 }
 
 /// Collects encoded fields into pieces.

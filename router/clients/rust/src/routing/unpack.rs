@@ -54,6 +54,8 @@ impl Received for Response {
             Response::Delays(_) => "the delays of a node",
             Response::BusiestClients(_) => "the busiest clients",
             Response::Metrics(_) => "the metrics of a node",
+            Response::Comparison(_) => "a comparison of replicas",
+            Response::Digest(_) => "the digest of a replica",
             Response::Dialed(_) => "the check of an address",
             Response::Backup(_) => "a part of a backup",
             Response::Done => "a confirmation",
