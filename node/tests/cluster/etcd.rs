@@ -336,6 +336,38 @@ fn requests_outside_the_recipes_are_refused_and_change_nothing() {
 }
 
 #[test]
+fn a_put_that_keeps_a_value_or_lease_fails_as_on_etcd() {
+    paused(async {
+        let (_cluster, _client, one, _) = start().await;
+        let (live, revoked) = (one.lease(600).await, one.lease(600).await);
+        assert!(one.succeeds(create("held", live, b"v")).await && one.succeeds(create("gone", revoked, b"v")).await);
+        one.ok::<()>(REVOKE, IdRequest { id: revoked, ..IdRequest::default() }).await;
+        // Each row has the key, the value and the lease, and then `ignore_value` and `ignore_lease`.
+        for (key, value, lease, ignore_value, ignore_lease, expected) in [
+            ("gone", "w", 0, false, true, "3 etcdserver: key not found"),
+            ("gone", "", 0, true, true, "3 etcdserver: key not found"),
+            ("gone", "", 0, true, false, "3 etcdserver: key not found"),
+            ("gone", "", live, true, false, "3 etcdserver: key not found"),
+            ("gone", "", revoked, true, false, "5 etcdserver: requested lease not found"),
+            ("gone", "w", revoked, true, false, "3 etcdserver: value is provided"),
+            ("gone", "w", live, false, true, "3 etcdserver: lease is provided"),
+            ("held", "", 0, true, false, "12 a Put that removes the lease"),
+        ] {
+            let put =
+                PutRequest { key: key.into(), value: value.into(), lease, prev_kv: false, ignore_value, ignore_lease };
+            let compare = Compare { result: LESS, target: VERSION, key: key.into(), version: 9, ..Compare::default() };
+            let success = vec![RequestOp { put: Some(put.clone()), ..RequestOp::default() }];
+            let txn = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
+            for error in [one.error(PUT_KEY, put).await, one.error(TXN, txn).await] {
+                assert!(error.starts_with(expected), "expected {expected}, got {error}");
+            }
+        }
+        assert_eq!(one.read(get("gone")).await, None);
+        assert_eq!(one.read(get("held")).await.unwrap().lease, live);
+    });
+}
+
+#[test]
 fn an_old_connection_answers_one_more_call_and_takes_no_further_ones() {
     paused(async {
         let (_cluster, _, Gateway { fronts, .. }, _) = start().await;

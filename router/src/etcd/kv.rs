@@ -70,7 +70,8 @@ impl<B: Backend> Locks<'_, B> {
                         return Ok(response);
                     }
                 }
-                (Some(RequestOp { put: Some(put), .. }), _) => {
+                (Some(RequestOp { put: Some(put), .. }), None) => return Err(self.put_without_key(put).await),
+                (Some(RequestOp { put: Some(put), .. }), Some(_)) => {
                     return Err(self.refuse_put("this change of the key", put).await);
                 }
                 _ => return Err(refuse("this change of the key", &request.compare[0].key)),

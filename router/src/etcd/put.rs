@@ -12,19 +12,18 @@ use super::{
     keys::{self, Entry, Role, Target},
     locks::{ATTEMPTS, Locks},
     messages::{PutRequest, PutResponse, header},
-    recipe::{Claim, refuse},
-    status::{CONTENDED, Code, DENIED, Status},
+    recipe::{Claim, check_put, is_plain, refuse},
+    status::{CONTENDED, DENIED, KEY_NOT_FOUND, Status},
 };
 use crate::api::Backend;
 
 impl<B: Backend> Locks<'_, B> {
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Status> {
+        check_put(&request)?;
         let target = Target::Key(keys::text(&request.key)?.to_owned());
         for _ in 0..ATTEMPTS {
-            let found = if request.lease != 0 || request.ignore_lease { self.find(&target).await?.entry } else { None };
-            let Some(old) = found else {
-                return Err(self.refuse_put("a Put that creates a key or has no lease", &request).await);
-            };
+            let found = if is_plain(&request) { None } else { self.find(&target).await?.entry };
+            let Some(old) = found else { return Err(self.put_without_key(&request).await) };
             if let Some(new) = self.overwrite(&old, &request).await? {
                 return Ok(PutResponse {
                     header: header(new.kv.mod_revision),
@@ -35,29 +34,33 @@ impl<B: Backend> Locks<'_, B> {
         Err(CONTENDED)
     }
 
-    /// A key ends with its lease, and etcd names that cause first.
-    pub(super) async fn refuse_put(&self, what: &str, put: &PutRequest) -> Status {
-        if put.lease != 0
-            && let Err(status) = self.live_session(put.lease).await
-        {
-            return status;
+    /// The error for a `Put` that finds no key. If it would keep the key's value or lease, it fails on etcd too.
+    pub(super) async fn put_without_key(&self, put: &PutRequest) -> Status {
+        if put.ignore_value || put.ignore_lease {
+            return self.lease_error(put).await.unwrap_or(KEY_NOT_FOUND);
         }
-        refuse(what, &put.key)
+        self.refuse_put("a Put that creates a key or has no lease", put).await
+    }
+
+    pub(super) async fn refuse_put(&self, what: &str, put: &PutRequest) -> Status {
+        self.lease_error(put).await.unwrap_or_else(|| refuse(what, &put.key))
+    }
+
+    /// A key ends with its lease, and etcd names that cause first.
+    async fn lease_error(&self, put: &PutRequest) -> Option<Status> {
+        if put.lease == 0 { None } else { self.live_session(put.lease).await.err() }
     }
 
     /// Returns the changed key, or `None` if its grant had already ended.
     pub(super) async fn overwrite(&self, old: &Entry, put: &PutRequest) -> Result<Option<Entry>, Status> {
-        if put.ignore_value && !put.value.is_empty() {
-            return Err(Code::InvalidArgument.with("etcdserver: value is provided"));
-        }
-        if put.ignore_lease && put.lease != 0 {
-            return Err(Code::InvalidArgument.with("etcdserver: lease is provided"));
-        }
         let value = if put.ignore_value { &old.kv.value } else { &put.value };
         let lease = if put.ignore_lease { old.kv.lease } else { put.lease };
         let Role::Holder(lock_id) = old.role else {
             return Err(self.refuse_put("a Put on a key that holds no lock", put).await);
         };
+        if lease == 0 {
+            return Err(refuse("a Put that removes the lease", &put.key));
+        }
         if lease != old.kv.lease && old.kv.key != old.object.name.as_str() {
             return Err(self.refuse_put("another lease for a key in a queue", put).await);
         }

@@ -9,7 +9,7 @@ use wardlock_protocol::{Key, Kind};
 use super::{
     keys::{self, Entry, Lease, Role, Target},
     messages::*,
-    status::{Code, NO_LEASE, Status, unsupported},
+    status::{Code, NO_KEY, NO_LEASE, Status, unsupported},
 };
 
 /// Maximum size of a value, which must fit the metadata of a grant beside its key.
@@ -58,6 +58,25 @@ pub(super) fn refuse(what: &str, key: &[u8]) -> Status {
     unsupported(format_args!("{what} at {:?}", String::from_utf8_lossy(&key[..key.len().min(80)])))
 }
 
+/// Makes the checks that etcd makes before it looks at any key, even for a branch that does not run.
+pub(super) fn check_put(put: &PutRequest) -> Result<(), Status> {
+    if put.key.is_empty() {
+        return Err(NO_KEY);
+    }
+    if put.ignore_value && !put.value.is_empty() {
+        return Err(Code::InvalidArgument.with("etcdserver: value is provided"));
+    }
+    if put.ignore_lease && put.lease != 0 {
+        return Err(Code::InvalidArgument.with("etcdserver: lease is provided"));
+    }
+    Ok(())
+}
+
+/// Whether a `Put` would store a key without a lease, whatever the key's state. No lock recipe does that.
+pub(super) fn is_plain(put: &PutRequest) -> bool {
+    put.lease == 0 && !put.ignore_lease && !put.ignore_value
+}
+
 /// The first key of a range. npm's `etcd3` begins the range of a whole namespace with a NUL after its prefix.
 pub(super) fn start<'a>(key: &'a [u8], end: &[u8]) -> Result<&'a str, Status> {
     keys::text(key.strip_suffix(b"\0").filter(|prefix| is_prefix(prefix, end)).unwrap_or(key))
@@ -87,6 +106,7 @@ pub(super) fn read(range: &RangeRequest) -> Result<Read, Status> {
 }
 
 pub(super) fn txn(txn: &TxnRequest) -> Result<Recipe, Status> {
+    txn.success.iter().chain(&txn.failure).filter_map(|step| step.put.as_ref()).try_for_each(check_put)?;
     let first = txn.compare.first().ok_or_else(|| unsupported("a transaction without a comparison"))?;
     let (key, refused) = (keys::text(&first.key)?, || refuse("this transaction", &first.key));
     let is_known = |it: &Compare| (EQUAL..=NOT_EQUAL).contains(&it.result) && (VERSION..=LEASE).contains(&it.target);
@@ -97,9 +117,7 @@ pub(super) fn txn(txn: &TxnRequest) -> Result<Recipe, Status> {
     }
     // Only the first step of the success branch may write.
     let (put, reads) = match &txn.success[..] {
-        [RequestOp { put: Some(put), range: None, delete: None }, reads @ ..]
-            if put.key == key && (put.lease != 0 || put.ignore_lease) =>
-        {
+        [RequestOp { put: Some(put), range: None, delete: None }, reads @ ..] if put.key == key && !is_plain(put) => {
             (Some(put), reads)
         }
         [RequestOp { delete: Some(it), range: None, put: None }] if it.key == key && it.range_end.is_empty() => {

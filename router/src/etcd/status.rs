@@ -45,6 +45,7 @@ pub(super) const AUTH_OFF: Status = Code::FailedPrecondition.with("etcdserver: a
 pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.with("etcdserver: invalid auth token");
 pub(super) const DENIED: Status = Code::PermissionDenied.with("etcdserver: permission denied");
 pub(super) const NO_KEY: Status = Code::InvalidArgument.with("etcdserver: key is not provided");
+pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.with("etcdserver: key not found");
 pub(super) const NO_LEASE: Status = Code::NotFound.with("etcdserver: requested lease not found");
 pub(super) const TIMED_OUT: Status = Code::Unavailable.with("etcdserver: request timed out");
 pub(super) const NO_QUORUM: Status = Code::Unavailable.with("etcdserver: no leader");

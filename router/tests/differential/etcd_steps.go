@@ -46,14 +46,17 @@ func (s *etcdSequence) step() {
 		return s.name
 	})
 	place := slices.IndexFunc(queue, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == key(original) })
-	first, variant := etcd.OpGet(prefix, etcd.WithFirstCreate()...), s.IntN(4)
+	first, variant := etcd.OpGet(prefix, etcd.WithFirstCreate()...), s.IntN(7)
 	put := func(side int) etcd.Op {
-		own := etcd.WithLease(etcd.LeaseID(lease[side]))
-		if variant == 3 {
-			return etcd.OpPut(key(side), "", own, etcd.WithIgnoreValue())
+		own, sameLease, sameValue := etcd.WithLease(etcd.LeaseID(lease[side])), etcd.WithIgnoreLease(), etcd.WithIgnoreValue()
+		options := [][]etcd.OpOption{{own}, {own, etcd.WithPrevKV()}, {sameLease}, {own, sameValue}, {sameLease, sameValue}, {own, sameLease}, {own, sameValue}}
+		if variant == 3 || variant == 4 {
+			return etcd.OpPut(key(side), "", options[variant]...)
 		}
-		return etcd.OpPut(key(side), value, [][]etcd.OpOption{{own}, {own, etcd.WithPrevKV()}, {etcd.WithIgnoreLease()}}[variant]...)
+		return etcd.OpPut(key(side), value, options[variant]...)
 	}
+	// The front refuses to change a waiter's key or to create one. From variant 2 on, a Put cannot create its key.
+	refusesPut := place > 0 || place < 0 && variant < 2
 	s.note("L%d, %s %s", number, s.recipe, s.name)
 	switch choice := s.IntN(22); {
 	// A second wait of one lease replaces the first, unless it repeats a campaign.
@@ -65,7 +68,7 @@ func (s *etcdSequence) step() {
 	case choice < 10:
 		s.compare("delete", false, func(side int) etcd.Op { return etcd.OpDelete(key(side), etcd.WithPrevKV()) })
 	case choice < 12:
-		s.compare("put", place != 0, put)
+		s.compare("put", refusesPut, put)
 	case choice == 12:
 		options := pick(s.sequence, nil, []etcd.OpOption{etcd.WithCountOnly()}, []etcd.OpOption{etcd.WithSerializable()})
 		s.compare("get", false, func(side int) etcd.Op { return etcd.OpGet(key(side), options...) })
@@ -77,7 +80,7 @@ func (s *etcdSequence) step() {
 		s.ahead("key ahead", hasLeft, prefix, own)
 	// The key of a waiting mutex equals nothing.
 	case choice < 16 && (place <= 0 || s.recipe == "election"):
-		s.guarded(key, value, lease, put, place != 0 || s.recipe == "election")
+		s.guarded(key, value, lease, put, refusesPut || place == 0 && s.recipe == "election")
 	case choice == 16:
 		s.useLease(number)
 	case choice == 17 && isQueue:
