@@ -53,7 +53,6 @@ use wardlock_wire::access::Proof;
 use self::connection::Connection;
 pub(crate) use self::keys::CLIENT;
 use crate::{
-    LogThrottle,
     api::{Api, Backend},
     connections::Connections,
     http::{
@@ -62,6 +61,7 @@ use crate::{
     },
     logins::{self, Login},
     open_files, random,
+    refusal_log::RefusalLog,
 };
 
 const REFUSALS: &str = "wardlock_etcd_refusals_total";
@@ -73,7 +73,7 @@ pub struct Server<B> {
     slots: Arc<Connections>,
     /// Recent grants that need no further confirmation.
     confirmed: Mutex<random::Set<LockId>>,
-    refusals: LogThrottle,
+    refusals: RefusalLog,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -82,7 +82,7 @@ impl<B: Backend> Server<B> {
     pub fn new(api: Api<B>, config: ServerConfig) -> Arc<Server<B>> {
         metrics::counter!(REFUSALS).increment(0);
         let (slots, stopping) = (api.size_for(config.connections), CancellationToken::new());
-        Arc::new(Server { api, config, slots, confirmed: Mutex::default(), refusals: LogThrottle::new(), stopping })
+        Arc::new(Server { api, config, slots, confirmed: Mutex::default(), refusals: RefusalLog::default(), stopping })
     }
 
     /// Serves until `shutdown` completes, then finishes the calls in flight. Held locks stay held.

@@ -20,6 +20,7 @@ mod logins;
 mod memory;
 pub mod open_files;
 pub mod redis;
+mod refusal_log;
 mod turnover;
 pub mod webhook;
 

@@ -26,6 +26,7 @@ pub mod resp;
 mod scripts;
 mod sessions;
 mod set;
+mod unknown;
 mod wakeups;
 
 use std::{

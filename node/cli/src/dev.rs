@@ -266,11 +266,7 @@ impl Directory {
 /// A message about the cause.
 pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
     args.check_addresses()?;
-    if args.observe {
-        log::start("error,openraft=off,wardlock_link::requests=warn");
-    } else if !args.processes || std::env::var_os("WARDLOCK_LOG").is_some() {
-        log_quietly();
-    }
+    log::start(&log_filter(args));
     open_files::raise();
     // First, because the parts of the gateway get their handles of metrics when they start.
     wardlock_node::metrics::install();
@@ -279,10 +275,17 @@ pub fn run(args: &DevArgs, doctor: Doctor) -> Result<ExitCode, Failure> {
     runtime::block_on_threads(threads, cluster(args, doctor, &mut directory))
 }
 
-/// Logs only errors of our own code, because the lines on stdout matter here, and the consensus library reports a
-/// normal shutdown as an error. `WARDLOCK_LOG` overrides this.
-fn log_quietly() {
-    log::start("error,openraft=off");
+/// Keeps the log quiet, because the lines on stdout matter here, and the consensus library reports a normal shutdown as
+/// an error. Refused Redis commands and etcd calls always appear, because users try their programs here.
+fn log_filter(args: &DevArgs) -> String {
+    let others = if args.observe {
+        "error,openraft=off,wardlock_link::requests=warn"
+    } else if args.processes {
+        "off"
+    } else {
+        "error,openraft=off"
+    };
+    format!("{others},wardlock_router::redis::refusals=warn,wardlock_router::etcd::calls=warn")
 }
 
 async fn cluster(args: &DevArgs, doctor: Doctor, directory: &mut Directory) -> Result<ExitCode, Failure> {

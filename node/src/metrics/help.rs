@@ -81,8 +81,9 @@ pub(super) fn describe() {
     describe_counter!("wardlock_fence_checks_total", "Fencing tokens checked, by result");
     describe_counter!("wardlock_stale_reads_total", "Stale reads, by result");
     describe_histogram!("wardlock_stale_read_age_seconds", "Age of the answers to stale reads");
+    describe_counter!("wardlock_redis_refusals_total", "Redis commands and scripts refused, on any key or none");
     describe_counter!("wardlock_redis_held_key_refusals_total", "Redis commands and scripts refused on a held key");
-    describe_counter!("wardlock_etcd_refusals_total", "etcd calls refused as not part of a lock or an election");
+    describe_counter!("wardlock_etcd_refusals_total", "etcd calls refused as unsupported or beyond a limit");
     describe_counter!("wardlock_dns_queries_total", "DNS queries, by type and answer");
     describe_histogram!("wardlock_request_duration_seconds", "Time of an HTTP request, by call and status");
     describe_histogram!("wardlock_log_fsync_duration_seconds", "Time of one commit of the log, with its fsync");

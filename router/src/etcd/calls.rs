@@ -140,7 +140,7 @@ fn bearer(headers: &HeaderMap) -> Result<Option<Secret>, Status> {
 }
 
 impl<'a, B: Backend> Call<'a, B> {
-    /// Passes one request through the API, and reports it if it is refused as unsupported.
+    /// Passes one request through the API, and reports it if it is refused.
     pub(super) async fn serve<T, F: Future<Output = Result<T, Status>>>(
         &'a self,
         op: &'static str,
@@ -159,14 +159,19 @@ impl<'a, B: Backend> Call<'a, B> {
                 Err(full) => Err(full),
             })
         });
-        let result = served.await?;
-        if let Err(Status { code: Code::Unimplemented, message, .. }) = &result {
-            metrics::counter!(REFUSALS).increment(1);
-            if let Some(suppressed) = server.refusals.allow(message) {
-                tracing::warn!(client = address, error = &**message, suppressed, "an etcd call was refused");
-            }
+        served.await?.inspect_err(|status| self.report(status))
+    }
+
+    /// Logs and counts an error that the program would not get from etcd.
+    fn report(&self, status: &Status) {
+        if !status.is_refusal() {
+            return;
         }
-        result
+        metrics::counter!(REFUSALS).increment(1);
+        let Connection { server, address, .. } = self.connection;
+        if let Some(suppressed) = server.refusals.allow(address, &status.message) {
+            tracing::warn!(client = address, error = &*status.message, suppressed, "an etcd call was refused");
+        }
     }
 
     async fn run(&'a self, path: &str, incoming: Incoming, outgoing: &mut Outgoing) -> Result<(), Status> {
@@ -233,7 +238,8 @@ impl<'a, B: Backend> Call<'a, B> {
     /// The only request of a call.
     async fn request(&self, mut incoming: Incoming) -> Result<Bytes, Status> {
         let request = timeout(self.connection.server.config.header_timeout, incoming.next()).await;
-        request.unwrap_or(Ok(None))?.ok_or(Code::InvalidArgument.with("the call has no request"))
+        let request = request.unwrap_or(Ok(None)).inspect_err(|status| self.report(status))?;
+        request.ok_or(Code::InvalidArgument.with("the call has no request"))
     }
 
     /// The password is a bearer token. It also becomes the client's etcd token, which every gateway therefore accepts.

@@ -69,6 +69,13 @@ impl Status {
         Status { outcome: Some(outcome), ..self }
     }
 
+    /// Whether the request is unsupported, or exceeds a limit that is lower here than in etcd.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.code == Code::Unimplemented
+            || self.code == Code::InvalidArgument && !self.message.starts_with("etcdserver: ")
+            || [TOO_LARGE, TTL_TOO_LARGE].contains(self)
+    }
+
     /// Whether the shard had no leader for the request, which changed nothing.
     pub(super) fn lacks_leader(&self) -> bool {
         self.code == Code::Unavailable && self.message.starts_with("unavailable: ")

@@ -16,7 +16,10 @@ pub(super) struct LockCommand {
 /// The operations on keys. An optional value is the one that the key must have.
 pub(super) enum Action {
     Get,
-    GetWithTtl,
+    /// The value and the rest of the lease. For a free key, the reply may be a single null instead.
+    GetWithTtl {
+        is_null_if_free: bool,
+    },
     Exists(Option<Bytes>),
     IsFree,
     /// The rest of the lease, in units of this many milliseconds.
@@ -30,6 +33,14 @@ pub(super) enum Action {
     Release(Option<Bytes>),
     /// Renews all keys or none.
     Renew(Option<Bytes>, Millis),
+    /// Renews a key with this value, unless fewer than `least` milliseconds of its lease are left.
+    RenewInTime {
+        value: Bytes,
+        least: i64,
+        lease: Millis,
+    },
+    /// Confirms that a key with this value has no expiry. An expiry cannot be removed.
+    Persist(Bytes),
     Overwrite(Overwrite),
     /// Replaces an expiry or adds to it, if the result is positive.
     Extend {
@@ -49,6 +60,7 @@ pub(super) enum Format {
     /// The count, OK if the key is free, or an error if it has another value.
     CountOrError,
     StatusOrError,
+    StatusOrZero,
     /// OK or null.
     Status,
     /// Lua's true or false, which Redis sends as 1 or null.
@@ -72,7 +84,8 @@ impl Format {
         match (self, changed) {
             (Format::Status | Format::Boolean, 0) => Reply::Null,
             (Format::CountOrError | Format::StatusOrError, 0) => not_the_holder(),
-            (Format::Status | Format::StatusOrError, _) => Reply::OK,
+            (Format::StatusOrZero, 0) => Reply::Integer(0),
+            (Format::Status | Format::StatusOrError | Format::StatusOrZero, _) => Reply::OK,
             (Format::ErrorCode, _) => Reply::Integer((changed == 0).into()),
             _ => Reply::Integer(changed as i64),
         }
@@ -110,6 +123,8 @@ impl Action {
             }
             Action::Release(_) | Action::Redisson(Call::Unlock { .. }) => ("redis_release", RequestKind::Write),
             Action::Renew(..)
+            | Action::RenewInTime { .. }
+            | Action::Persist(_)
             | Action::Overwrite(_)
             | Action::Extend { .. }
             | Action::Redisson(Call::Renew { .. } | Call::RenewEach { .. } | Call::Expire { .. }) => {
@@ -120,7 +135,7 @@ impl Action {
             | Action::IsFree
             | Action::Ttl(_)
             | Action::TtlIfEqual(..)
-            | Action::GetWithTtl
+            | Action::GetWithTtl { .. }
             | Action::Redisson(Call::HoldCount { .. })
             | Action::Token(_) => ("redis_read", RequestKind::Read),
         }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use wardlock_protocol::{Millis, Name, limits};
+use wardlock_wire::internal::RequestKind;
 
 use super::{
     action::{Action, Format, LockCommand},
@@ -10,7 +11,7 @@ use super::{
     resp::{self, Reply},
     scripts::Scripts,
     sessions::SESSION_TTL,
-    set,
+    set, unknown,
     wakeups::Pop,
 };
 
@@ -21,6 +22,8 @@ pub(super) const PURPOSE: &str = "this is Wardlock, which serves locks over the 
 /// Some clients choose their commands by the version. This is the one whose behavior the front is compared with.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
+pub(super) const TOO_LONG: &str = "invalid expire time: the maximum is 24 hours";
+
 /// A checked command that does not concern its connection.
 pub(super) enum Command {
     /// The reply does not depend on the cluster.
@@ -30,8 +33,9 @@ pub(super) enum Command {
 }
 
 /// The commands that take only some numbers of arguments, to tell a wrong number from an unknown command.
-const KNOWN: &str = "auth client del delex delifeq echo eval evalsha exists expire expireat get hexists hget pexpire \
-    pexpireat ping psetex pttl script select set setex setnx subscribe ttl unlink wait wardlock.token";
+const KNOWN: &str = "auth client del delex delifeq discard echo eval eval_ro evalsha evalsha_ro exec exists expire \
+    expireat get hexists hget multi pexpire pexpireat ping psetex pttl reset script select set setex setnx subscribe \
+    ttl unlink unwatch wait wardlock.token";
 
 /// Parses a command whose name is in lower case. The error is the reply.
 pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Result<Command, Reply> {
@@ -68,11 +72,16 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
         }
         ("wardlock.token", [key]) => count(&[key], Action::Token(None)),
         ("wardlock.token", [key, expected]) => count(&[key], Action::Token(Some(value(expected)?))),
-        ("eval" | "evalsha", [script, key_count, rest @ ..]) => {
+        ("eval" | "eval_ro" | "evalsha" | "evalsha_ro", [script, key_count, rest @ ..]) => {
             let split = usize::try_from(integer(key_count)?).ok().and_then(|count| rest.split_at_checked(count));
             let (keys, values) = split.ok_or_else(|| Reply::error("the number of keys does not fit the arguments"))?;
-            let script = if name == "eval" { scripts.load(script)?.1 } else { scripts.find(script)? };
-            script.call(keys, values).map(Command::Lock)
+            let script = if name.starts_with("evalsha") { scripts.find(script)? } else { scripts.load(script)?.1 };
+            match script.call(keys, values)? {
+                Command::Lock(command) if name.ends_with("_ro") && command.action.op().1 != RequestKind::Read => {
+                    Err(Reply::error("Write commands are not allowed from read-only scripts"))
+                }
+                command => Ok(command),
+            }
         }
         ("script", [subcommand, rest @ ..]) => match (lowercase(subcommand).as_str(), rest) {
             ("load", [source]) => reply(Reply::text(scripts.load(source)?.0)),
@@ -93,11 +102,11 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
             env!("CARGO_PKG_VERSION")
         ))),
         // Clients that detect the topology look for these words.
-        ("cluster", _) => Err(unsupported("This instance has cluster support disabled")),
+        ("cluster", _) => Err(Reply::error(format_args!("This instance has cluster support disabled; {PURPOSE}"))),
         _ if KNOWN.split(' ').any(|known| known == name) => {
             Err(Reply::error(format_args!("wrong number of arguments for '{name}' command")))
         }
-        _ => Err(unsupported(&format!("unknown command '{name}'"))),
+        _ => Err(unknown::reply(name)),
     }
 }
 
@@ -105,7 +114,7 @@ pub(super) fn parse(name: &str, arguments: &[&[u8]], scripts: &Scripts) -> Resul
 pub(super) fn expire(expected: Option<Bytes>, millis: i64) -> Result<Action, Reply> {
     match millis {
         ..=0 => Ok(Action::Release(expected)),
-        _ => Ok(Action::Renew(expected, lease(millis).map_err(Reply::error)?)),
+        _ => Ok(Action::Renew(expected, lease(millis)?)),
     }
 }
 
@@ -113,7 +122,7 @@ impl LockCommand {
     /// Checks the keys of a command.
     pub(super) fn new(keys: &[&[u8]], action: Action, format: Format) -> Result<LockCommand, Reply> {
         if !(1..=limits::SET).contains(&keys.len()) {
-            return Err(Reply::error(format_args!("a command takes 1 to {} keys", limits::SET)));
+            return Err(Reply::refused(format_args!("a command takes 1 to {} keys", limits::SET)));
         }
         LockCommand::with_any_keys(keys, action, format)
     }
@@ -126,7 +135,7 @@ impl LockCommand {
 
 pub(super) fn name(key: &[u8]) -> Result<Name, Reply> {
     let wrong = || format!("a key is the name of a lock: UTF-8 of 1 to {} bytes", limits::NAME_BYTES);
-    str::from_utf8(key).ok().and_then(|key| Name::new(key).ok()).ok_or_else(|| Reply::error(wrong()))
+    str::from_utf8(key).ok().and_then(|key| Name::new(key).ok()).ok_or_else(|| Reply::refused(wrong()))
 }
 
 pub(super) fn database(number: &[u8]) -> Result<(), Reply> {
@@ -145,10 +154,10 @@ pub(super) fn value(value: &[u8]) -> Result<Bytes, Reply> {
 }
 
 /// The lease for an expiry. A short one is rounded up, because a lock may expire late but never early.
-pub(super) fn lease(millis: i64) -> Result<Millis, &'static str> {
+pub(super) fn lease(millis: i64) -> Result<Millis, Reply> {
     match u64::try_from(millis).map(Millis) {
-        Ok(Millis(0)) | Err(_) => Err("invalid expire time: it must be in the future"),
-        Ok(lease) if lease > SESSION_TTL => Err("invalid expire time: the maximum is 24 hours"),
+        Ok(Millis(0)) | Err(_) => Err(Reply::error("invalid expire time: it must be in the future")),
+        Ok(lease) if lease > SESSION_TTL => Err(Reply::refused(TOO_LONG)),
         Ok(lease) => Ok(lease.max(limits::LEASE_MIN)),
     }
 }
@@ -177,5 +186,5 @@ pub(super) fn lowercase(word: &[u8]) -> String {
 }
 
 pub(super) fn unsupported(what: &str) -> Reply {
-    Reply::error(format_args!("{what}; {PURPOSE}"))
+    Reply::refused(format_args!("{what}; {PURPOSE}"))
 }

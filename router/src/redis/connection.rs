@@ -1,7 +1,8 @@
 //! One connection: its input and output, and the commands that change its state.
 //!
 //! After any reply the connection is in the state that Redis would be in after the same reply, because that is the state
-//! that a client library assumes. So `MULTI` is accepted and `EXEC` fails, and `CLIENT REPLY` is obeyed.
+//! that a client library assumes. So `MULTI` is accepted and `EXEC` fails, and `CLIENT REPLY` is obeyed. The commands in
+//! between fail too, because phpredis does not raise the error of `EXEC`.
 
 use std::{io, net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
@@ -227,7 +228,7 @@ impl<'a, B: Backend> Connection<'a, B> {
                         return self.close_with(Reply::error(format_args!("Protocol error: {error}")));
                     }
                     self.begin_command();
-                    self.reply(unsupported(&error.to_string()));
+                    self.refuse_keyless(Subject::Oversized, unsupported(&error.to_string()));
                     continue;
                 }
             };
@@ -272,10 +273,14 @@ impl<'a, B: Backend> Connection<'a, B> {
             ("hello", _) if !self.in_multi => self.hello(arguments).await,
             _ if self.slot.is_none() => Err(needs_token()),
             ("multi" | "exec" | "discard", []) => self.transaction(name),
-            _ if self.in_multi => return self.refuse(name, arguments, Reply::Status("QUEUED")),
+            _ if self.in_multi => return self.refuse(name, arguments, unsupported("transactions are not supported")),
             ("client", [subcommand, mode]) if lowercase(subcommand) == "reply" => self.set_replies(&lowercase(mode)),
             ("client", [subcommand, rest @ ..]) => self.client.run(&lowercase(subcommand), rest),
-            ("subscribe", [_, ..]) => self.subscriptions.subscribe(&self.server.api, &self.credential, arguments),
+            ("subscribe", [_, ..]) => match self.subscriptions.subscribe(&self.server.api, &self.credential, arguments)
+            {
+                Err(reply) => return self.refuse(name, arguments, reply),
+                subscribed => subscribed,
+            },
             ("unsubscribe", _) => Ok(self.subscriptions.unsubscribe(arguments)),
             ("wait", [replicas, time]) => integer(replicas).and(integer(time)).and_then(|time| self.wait(time)),
             _ => match command::parse(name, arguments, &self.server.scripts) {
@@ -292,9 +297,14 @@ impl<'a, B: Backend> Connection<'a, B> {
 
     fn refuse(&mut self, name: &str, arguments: &[&[u8]], reply: Reply) {
         match refusals::keys(name, arguments) {
-            keys if keys.is_empty() => self.reply(reply),
+            keys if keys.is_empty() => self.refuse_keyless(Subject::of(name, arguments), reply),
             keys => self.pipeline.refuse(keys, Subject::of(name, arguments), self.sender(), reply),
         }
+    }
+
+    fn refuse_keyless(&mut self, subject: Subject, reply: Reply) {
+        self.server.refusals.report(subject, None, &self.sender().client, &reply, &self.server.scripts);
+        self.reply(reply);
     }
 
     fn sender(&self) -> Sender {
@@ -421,7 +431,11 @@ impl ClientInfo {
             ("setname", [text]) => *name = label(text)?,
             ("setinfo", [key, text]) if lowercase(key) == "lib-name" => *library_name = label(text)?,
             ("setinfo", [key, text]) if lowercase(key) == "lib-ver" => *library_version = label(text)?,
-            _ => return Err(unsupported(&format!("unknown subcommand '{subcommand}', or wrong arguments"))),
+            // Clients try optional subcommands when they connect, and expect `ERR` from a server without them.
+            _ => {
+                let what = format!("unknown subcommand '{subcommand}', or wrong arguments");
+                return Err(Reply::error(format_args!("{what}; {PURPOSE}")));
+            }
         }
         Ok(Reply::OK)
     }

@@ -24,7 +24,7 @@ use wardlock_wire::KeptAlive;
 use super::{
     acquires::{Acquires, Change, Pending, withdrawal_of},
     action::{Action, Format, LockCommand},
-    command::{PURPOSE, lease},
+    command::{PURPOSE, TOO_LONG, lease},
     missed,
     outages::Outages,
     resp::Reply,
@@ -86,11 +86,10 @@ impl<B: Backend> Locks<'_, B> {
         }
         Ok(match action {
             Action::Get => show(self.confirm(key, self.holder(key).await?).await?.as_ref()),
-            Action::GetWithTtl => {
-                let grant = self.confirm(key, self.holder(key).await?).await?;
-                let left = grant.as_ref().map_or(-2, |grant| remaining_ms(grant).unwrap_or(-1));
-                Reply::Array(vec![show(grant.as_ref()), Reply::Integer(left)])
-            }
+            Action::GetWithTtl { is_null_if_free } => match self.confirm(key, self.holder(key).await?).await? {
+                None if *is_null_if_free => Reply::Null,
+                grant => Reply::Array(vec![show(grant.as_ref()), Reply::Integer(pttl(grant.as_ref()))]),
+            },
             Action::IsFree => all(self.holder(key).await?.is_none()),
             Action::Exists(expected) => changed(self.holders(keys, expected.as_ref()).await?.len()),
             Action::Ttl(unit_ms) => Reply::Integer(match self.holder(key).await? {
@@ -145,6 +144,15 @@ impl<B: Backend> Locks<'_, B> {
                 changed(count(join_all(held.iter().map(|(key, grant)| self.release(key, grant))).await)?)
             }
             Action::Renew(expected, lease) => all(self.renew_all(keys, expected.as_ref(), *lease).await?),
+            Action::RenewInTime { value, least, lease } => {
+                Reply::Array(self.renew_in_time(key, value, *least, *lease).boxed().await?.map(Reply::Integer).into())
+            }
+            Action::Persist(value) => match self.own(key, value).await? {
+                Some(grant) if grant.lease.is_some() => {
+                    return Err(Code::Invalid.because(format!("the expiry of a lock cannot be removed; {PURPOSE}")));
+                }
+                grant => all(grant.is_some()),
+            },
             Action::Overwrite(set) => match (format, self.overwrite(key, set).boxed().await?) {
                 (Format::Previous, (_, previous)) => show(previous.as_ref()),
                 (_, (is_done, _)) => all(is_done),
@@ -363,7 +371,7 @@ impl<B: Backend> Locks<'_, B> {
 
     async fn extend(&self, key: &Name, grant: &Grant, millis: i64, adds: bool) -> Result<bool, Problem> {
         let Some((whole, expires)) = grant.lease.zip(grant.expires) else { return Ok(false) };
-        let lease = |millis| lease(millis).map_err(|why| Code::Invalid.because(why));
+        let lease = |millis| lease(millis).map_err(|_| Code::Invalid.because(TOO_LONG));
         if !adds {
             return Ok(millis <= 0 || self.renew(key, grant, lease(millis)?).await?.is_some());
         }
@@ -376,6 +384,17 @@ impl<B: Backend> Locks<'_, B> {
         let exact = left.checked_add_signed(millis).filter(|sum| *sum > 0).unwrap_or(left);
         let exact = Millis(exact).clamp(limits::LEASE_MIN, longest);
         Ok(self.renew(key, grant, exact).await.map_err(|_| unknown())?.is_some())
+    }
+
+    /// Returns 1 for a renewal, 0 if it is too late or -1 if the key is not the caller's; and the `PTTL` before it.
+    async fn renew_in_time(&self, key: &Name, value: &Bytes, least: i64, lease: Millis) -> Result<[i64; 2], Problem> {
+        let free = [-1, pttl(None)];
+        let Some(grant) = self.confirm(key, self.holder(key).await?).await? else { return Ok(free) };
+        Ok(match pttl(Some(&grant)) {
+            left if left < least => [0, left],
+            left if !has_value(&grant, value) => [-1, left],
+            left => self.renew(key, &grant, lease).await?.map_or(free, |_| [1, left]),
+        })
     }
 
     async fn renew_all(&self, keys: &[Name], expected: Option<&Bytes>, lease: Millis) -> Result<bool, Problem> {
@@ -461,6 +480,11 @@ pub(super) fn value_of(grant: &Grant) -> Option<Bytes> {
 
 pub(super) fn has_value(grant: &Grant, value: &Bytes) -> bool {
     value_of(grant).as_ref() == Some(value)
+}
+
+/// The reply of `PTTL`.
+fn pttl(grant: Option<&Grant>) -> i64 {
+    grant.map_or(-2, |grant| remaining_ms(grant).unwrap_or(-1))
 }
 
 /// The rest of a lease. It compares this machine's clock with the leader's, so it is an estimate.

@@ -23,7 +23,7 @@ use super::{
     action::{Action, Format, LockCommand},
     locks::Locks,
     refusals::Subject,
-    resp::Reply,
+    resp::{REFUSED, Reply},
     wakeups::Pop,
 };
 use crate::{
@@ -128,8 +128,10 @@ impl<'a, B: Backend> Pipeline<'a, B> {
                     Ok(reply) => reply,
                     Err(problem) => {
                         let reply = refusal(&problem);
-                        if problem.status().is_client_error() && !matches!(command.action, Action::Acquire(..)) {
-                            report_if_held(server, &command.keys, subject, &sender, &reply).boxed().await;
+                        if problem.status().is_client_error() {
+                            // An acquire is no renewal, so it does not matter whether its key is held.
+                            let keys = if matches!(command.action, Action::Acquire(..)) { &[] } else { &command.keys[..] };
+                            report(server, keys, subject, &sender, &reply).boxed().await;
                         }
                         reply
                     }
@@ -155,7 +157,7 @@ impl<'a, B: Backend> Pipeline<'a, B> {
         let (server, (turn, _)) = (self.server, self.take_turn(&keys, false));
         let run = async move {
             let _finished = turn.await;
-            report_if_held(server, &keys, subject, &sender, &reply).await;
+            report(server, &keys, subject, &sender, &reply).await;
             sender.wants_reply.then_some(reply)
         };
         self.in_flight.push_back(run.boxed());
@@ -182,24 +184,16 @@ impl<'a, B: Backend> Pipeline<'a, B> {
     }
 }
 
-async fn report_if_held<B: Backend>(
-    server: &Server<B>,
-    keys: &[Name],
-    subject: Subject,
-    sender: &Sender,
-    reply: &Reply,
-) {
+/// Reports a refusal, with the first of `keys` that is held.
+async fn report<B: Backend>(server: &Server<B>, keys: &[Name], subject: Subject, sender: &Sender, reply: &Reply) {
     let op = Op::internal("redis_read");
     let held = server.api.serve(sender.credential.clone(), op, |caller| async move {
         let locks = join_all(keys.iter().map(|key| caller.object(Key::lock(key.clone()), LOOKUP_TIMEOUT))).await;
         let held = locks.iter().position(|lock| matches!(lock, Ok(Some(lock)) if !lock.holders.is_empty()));
         Ok(held.map(|at| keys[at].clone()))
     });
-    if let Ok(Some(key)) = held.await {
-        // A command in a transaction gets its error only at EXEC.
-        let error = if let Reply::Error(error) = reply { error } else { "EXECABORT" };
-        server.refusals.report(subject, key, &sender.client, error, &server.scripts);
-    }
+    let held = if keys.is_empty() { None } else { held.await.ok().flatten() };
+    server.refusals.report(subject, held, &sender.client, reply, &server.scripts);
 }
 
 impl Answer for Reply {
@@ -216,6 +210,8 @@ pub(super) fn refusal(problem: &Problem) -> Reply {
         StatusCode::UNAUTHORIZED => "NOAUTH",
         StatusCode::FORBIDDEN => "NOPERM",
         _ if problem.retry_after().is_some() => "TRYAGAIN",
+        status if status.is_client_error() => REFUSED,
+        // Programs compare the beginning of `ERR outcome unknown`, after which they release their key.
         _ => "ERR",
     };
     Reply::Error(format!("{code} {}", problem.detail()))

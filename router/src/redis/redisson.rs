@@ -86,10 +86,10 @@ struct Owned {
 
 impl Script {
     pub(super) fn call(self, keys: &[&[u8]], argv: &[&[u8]]) -> Result<LockCommand, Reply> {
-        let time = |millis: &[u8]| lease(integer(millis)?).map_err(Reply::error);
+        let time = |millis: &[u8]| lease(integer(millis)?);
         let call = match (self, keys, argv) {
             (Script::Lock, [key], _) if key.len() > NAME_BYTES => {
-                return Err(Reply::error(format_args!("the name of an RLock has at most {NAME_BYTES} bytes")));
+                return Err(Reply::refused(format_args!("the name of an RLock has at most {NAME_BYTES} bytes")));
             }
             (Script::Lock, [_], [lease, owner]) => Call::Lock { owner: value(owner)?, lease: time(lease)? },
             (Script::Renew, [_], [lease, owner]) => Call::Renew { owner: value(owner)?, lease: time(lease)? },
@@ -103,7 +103,7 @@ impl Script {
                 let action = Action::Redisson(Call::RenewEach { owners, lease: time(lease)? });
                 return LockCommand::with_any_keys(keys, action, Format::Count);
             }
-            _ => return Err(Reply::error("wrong number of keys or arguments for this script of Redisson")),
+            _ => return Err(Reply::refused("wrong number of keys or arguments for this script of Redisson")),
         };
         LockCommand::new(&keys[..1], Action::Redisson(call), Format::Count)
     }

@@ -1,30 +1,29 @@
-//! Reports the commands that are refused on a held key, in the log, the metrics and `wardlock doctor`.
+//! Reports refused commands in the log, the metrics and `wardlock doctor`.
 //!
-//! Such a command is often the renewal of a library whose `SET NX` was granted. The key then expires, and a program that
-//! ignores the error works on beside the next holder.
+//! A refused script, or a refused command on a held key, is often the renewal of a library whose `SET NX` was granted. The
+//! key then expires, and a program that ignores the error works on beside the next holder. So `doctor` shows these two.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::sync::Semaphore;
 use wardlock_protocol::{Name, limits};
 
 use super::{
     command::lowercase,
-    resp,
+    resp::{self, REFUSED, Reply},
     scripts::{Scripts, sha1},
+    unknown,
 };
-use crate::findings::{Finding, Findings};
+use crate::{
+    findings::{Finding, Findings},
+    refusal_log::{self, RefusalLog},
+};
 
-const COUNTER: &str = "wardlock_redis_held_key_refusals_total";
+const COUNTER: &str = "wardlock_redis_refusals_total";
+const HELD_KEY_COUNTER: &str = "wardlock_redis_held_key_refusals_total";
 /// The time for which `doctor` shows a refusal, and the maximum number that it shows for one gateway.
 const SHOWN_FOR: Duration = Duration::from_secs(3_600);
 const SHOWN: usize = 4;
-/// In one period the log gets this many lines, all different, so that a frequent refusal does not hide a rare one.
-const LOG_PERIOD: Duration = Duration::from_secs(60);
-const LOG_LINES: usize = 30;
 /// The time in which a client sends a script's source after `NOSCRIPT`, and the maximum number of such waits.
 const LOAD_TIME: Duration = Duration::from_secs(1);
 const LOAD_WAITS: usize = 256;
@@ -34,27 +33,55 @@ const KEYLESS: &str = "acl auth client cluster command config debug echo functio
     publish punsubscribe scan script select ssubscribe subscribe unsubscribe wait";
 
 /// A command as a report names it.
-pub(super) struct Subject {
-    command: String,
-    /// A script's source or SHA-1. Most commands are never reported, so nothing is hashed yet.
-    script: Option<Vec<u8>>,
+pub(super) enum Subject {
+    Command(String),
+    /// A script. Most commands are never reported, so its source is not hashed yet.
+    Source(Vec<u8>),
+    Sha(String),
+    Oversized,
 }
 
 pub(super) struct Refusals {
     findings: Findings,
-    /// The lines of the last period with their times, and the number suppressed since the last one.
-    logged: Mutex<(Vec<(String, Instant)>, u64)>,
+    log: RefusalLog,
     load_waits: Arc<Semaphore>,
 }
 
 impl Subject {
     pub(super) fn of(name: &str, arguments: &[&[u8]]) -> Subject {
-        let script = arguments.first().filter(|_| name.starts_with("eval")).map(|script| script.to_vec());
-        Subject { command: name.to_ascii_uppercase(), script }
+        match (name, arguments) {
+            ("eval" | "eval_ro", [source, ..]) => Subject::Source(source.to_vec()),
+            ("script", [subcommand, source]) if lowercase(subcommand) == "load" => Subject::Source(source.to_vec()),
+            ("evalsha" | "evalsha_ro", [sha, ..]) => Subject::Sha(lowercase(sha)),
+            _ => Subject::Command(name.to_ascii_uppercase()),
+        }
     }
 
-    fn sha(&self) -> Option<String> {
-        self.script.as_deref().map(if self.command.starts_with("EVALSHA") { lowercase } else { sha1 })
+    /// Whether the command can be a renewal, even if it names no held key.
+    fn may_be_lua(&self) -> bool {
+        match self {
+            Subject::Command(name) => matches!(name.as_str(), "FCALL" | "FCALL_RO" | "FUNCTION"),
+            Subject::Source(_) | Subject::Sha(_) | Subject::Oversized => true,
+        }
+    }
+
+    /// Whether `error` tells of something that the program needs, and that a Redis may have.
+    fn is_unsupported(&self, error: &str) -> bool {
+        match self {
+            Subject::Command(name) if error.starts_with("ERR unknown command") => !unknown::is_probe(name),
+            _ => error.starts_with(REFUSED),
+        }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Command(name) => write!(f, "command {}", name.escape_debug()),
+            Subject::Source(source) => write!(f, "script {}", sha1(source)),
+            Subject::Sha(sha) => write!(f, "script {}", sha.escape_debug()),
+            Subject::Oversized => f.write_str("oversized command"),
+        }
     }
 }
 
@@ -72,8 +99,9 @@ pub(super) fn keys(name: &str, arguments: &[&[u8]]) -> Vec<Name> {
 impl Refusals {
     pub(super) fn new() -> Arc<Refusals> {
         metrics::counter!(COUNTER).increment(0);
+        metrics::counter!(HELD_KEY_COUNTER).increment(0);
         let load_waits = Arc::new(Semaphore::new(LOAD_WAITS));
-        Arc::new(Refusals { findings: Findings::default(), logged: Mutex::default(), load_waits })
+        Arc::new(Refusals { findings: Findings::default(), log: RefusalLog::default(), load_waits })
     }
 
     /// The findings of the latest refusals.
@@ -81,66 +109,53 @@ impl Refusals {
         self.findings.collect().into_iter().rev().take(SHOWN).collect()
     }
 
-    /// Reports that `client` got `error` for a command on the held `key`.
+    /// Reports that `client` got this error. Unless the command names a `held` key, the errors of Redis itself and those
+    /// for probes do not count.
     pub(super) fn report(
         self: &Arc<Self>,
         subject: Subject,
-        key: Name,
+        held: Option<Name>,
         client: &str,
-        error: &str,
+        reply: &Reply,
         scripts: &Arc<Scripts>,
     ) {
-        let Some(sha) = subject.sha().filter(|_| error.starts_with("NOSCRIPT")) else {
-            return self.record(&subject, &key, client, error);
-        };
-        // A new spelling of a known script gets this error, too. The `SCRIPT LOAD` that tells them apart names no key.
-        let Ok(permit) = Arc::clone(&self.load_waits).try_acquire_owned() else { return };
-        let (refusals, scripts, client) = (Arc::clone(self), Arc::clone(scripts), client.to_owned());
-        tokio::spawn(async move {
-            tokio::time::sleep(LOAD_TIME).await;
-            if scripts.find(sha.as_bytes()).is_err() {
-                refusals.record(&subject, &key, &client, "NOSCRIPT");
+        let Reply::Error(error) = reply else { return };
+        match subject {
+            // A new spelling of a known script gets this error, too. Only a later `SCRIPT LOAD` or `EVAL` tells them apart.
+            Subject::Sha(sha) if error.starts_with("NOSCRIPT") => {
+                let Ok(permit) = Arc::clone(&self.load_waits).try_acquire_owned() else { return };
+                let (refusals, scripts, client) = (Arc::clone(self), Arc::clone(scripts), client.to_owned());
+                tokio::spawn(async move {
+                    tokio::time::sleep(LOAD_TIME).await;
+                    if scripts.find(sha.as_bytes()).is_err() {
+                        refusals.record(&Subject::Sha(sha), held.as_ref(), &client, "NOSCRIPT");
+                    }
+                    drop(permit);
+                });
             }
-            drop(permit);
-        });
+            _ if held.is_some() || subject.is_unsupported(error) => self.record(&subject, held.as_ref(), client, error),
+            _ => {}
+        }
     }
 
-    fn record(&self, subject: &Subject, key: &Name, client: &str, error: &str) {
+    fn record(&self, subject: &Subject, held: Option<&Name>, client: &str, error: &str) {
         metrics::counter!(COUNTER).increment(1);
-        let refused = match subject.sha() {
-            Some(sha) => format!("script {}", sha.escape_debug()),
-            None => format!("command {}", subject.command.escape_debug()),
-        };
-        // Without the port, the connections of one program make one finding.
-        let program = client.rsplit_once(':').map_or(client, |(program, _)| program);
-        let what = format!("the Redis {refused} of the client {program:?} was refused on a held key");
-        if let Some(suppressed) = self.may_log(&what) {
-            tracing::warn!(
-                client,
-                key = key.as_str(),
-                error,
-                suppressed,
-                "the Redis {refused} was refused on a held key"
+        metrics::counter!(HELD_KEY_COUNTER).increment(held.is_some().into());
+        let (refused, on) = (subject.to_string(), if held.is_some() { " on a held key" } else { "" });
+        if let Some(suppressed) = self.log.allow(client, &format!("{refused}{on} {error}")) {
+            match held.map(Name::as_str) {
+                Some(key) => tracing::warn!(client, key, error, suppressed, "the Redis {refused} was refused{on}"),
+                None => tracing::warn!(client, refused, error, suppressed, "a Redis command was refused"),
+            }
+        }
+        if held.is_some() || subject.may_be_lua() {
+            let finding = Finding::new(
+                "redis-refused",
+                format!("the Redis {refused} of the client {:?} was refused{on}", refusal_log::program(client)),
+                "if it was a renewal, the key expires while its holder goes on working",
+                "find the program by the gateway's log, and give it a library that router/REDIS.md lists",
             );
+            self.findings.raise(finding, SHOWN_FOR);
         }
-        let finding = Finding::new(
-            "redis-refused",
-            what,
-            "if it was a renewal, the key expires while its holder goes on working",
-            "find the program by the gateway's log, and give it a library that router/REDIS.md lists",
-        );
-        self.findings.raise(finding, SHOWN_FOR);
-    }
-
-    /// Returns the number of suppressed lines, if this one may be written.
-    fn may_log(&self, what: &str) -> Option<u64> {
-        let (lines, suppressed) = &mut *self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.retain(|(_, at)| at.elapsed() < LOG_PERIOD);
-        if lines.len() >= LOG_LINES || lines.iter().any(|(line, _)| line == what) {
-            *suppressed += 1;
-            return None;
-        }
-        lines.push((what.to_owned(), Instant::now()));
-        Some(std::mem::take(suppressed))
     }
 }

@@ -13,6 +13,8 @@ pub const COMMAND_BYTES: usize = crate::api::input::BODY_BYTES;
 pub const ARGUMENTS: usize = 256;
 /// Maximum length of a line such as `$5\r\n`.
 const HEADER_BYTES: usize = 24;
+/// The code of [`Reply::refused`].
+pub(super) const REFUSED: &str = "REFUSED";
 
 /// The reason why the bytes of a connection are no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -150,8 +152,15 @@ pub(super) enum Reply {
 impl Reply {
     pub(super) const OK: Reply = Reply::Status("OK");
 
+    /// An error that Redis gives too, or whose code clients rely on.
     pub(super) fn error(message: impl Display) -> Reply {
         Reply::Error(format!("ERR {message}"))
+    }
+
+    /// An error for a command that Redis would run. It has a code of its own, because phpredis turns `ERR` into `false`,
+    /// which a program takes for a held lock.
+    pub(super) fn refused(message: impl Display) -> Reply {
+        Reply::Error(format!("{REFUSED} {message}"))
     }
 
     pub(super) fn text(text: impl Into<String>) -> Reply {

@@ -14,7 +14,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use self::known::{KNOWN, Row};
 use super::{
     action::{Action, Format, LockCommand, TtlFormat},
-    command::{database, expire, integer, lease, unsupported, value},
+    command::{Command, database, expire, integer, lease, unsupported, value},
     redisson,
     resp::Reply,
 };
@@ -32,6 +32,11 @@ pub(super) enum Script {
     Renew(Format),
     /// The same, but a time that is not positive changes nothing.
     RenewIfPositive,
+    /// The same, but a time that is not positive removes the expiry.
+    RenewOrPersist,
+    /// Sets the expiry to `ARGV[3]` if the key has the value, and at least `ARGV[2]` of its expiry is left. Returns a code
+    /// and that rest.
+    RenewInTime,
     /// Adds to the expiry, or replaces it unless `ARGV[3]` is 0. A key without an expiry stays without one.
     /// The older script deletes the key if the result is not positive, so it is refused unless its time is positive.
     Extend {
@@ -48,7 +53,9 @@ pub(super) enum Script {
     /// Returns the shortest rest of an expiry, if all keys have the value.
     ShortestTtl,
     /// Returns the value and the rest of the expiry. It takes no arguments.
-    GetWithTtl,
+    GetWithTtl {
+        is_null_if_free: bool,
+    },
     /// Deletes the key, whatever its value.
     Delete,
     /// Sets the key if it is free.
@@ -74,6 +81,8 @@ pub(super) enum Script {
     /// The other script, with the number of a database before its arguments.
     AfterDatabase(&'static Script),
     Redisson(redisson::Script),
+    /// Changes nothing and returns null. A client sends it when it connects, because Redis Cluster would reject its keys.
+    Probe,
     /// Loads, and fails with this reason.
     Refused(&'static str),
 }
@@ -148,22 +157,28 @@ impl Scripts {
 
 impl Script {
     /// The command that does what the script would do with these `KEYS` and `ARGV`.
-    pub(super) fn call(self, keys: &[&[u8]], argv: &[&[u8]]) -> Result<LockCommand, Reply> {
-        let argument = |at: usize| argv.get(at).copied().ok_or_else(|| Reply::error("the script lacks an argument"));
+    pub(super) fn call(self, keys: &[&[u8]], argv: &[&[u8]]) -> Result<Command, Reply> {
+        let argument = |at: usize| argv.get(at).copied().ok_or_else(|| Reply::refused("the script lacks an argument"));
         let (own, millis) = (|| value(argument(0)?), || integer(argument(1)?));
         let expected = || argument(0).map(|own| Some(Bytes::copy_from_slice(own)));
-        let lease_at = |at| lease(integer(argument(at)?)?).map_err(Reply::error);
+        let lease_at = |at| lease(integer(argument(at)?)?);
         let lease = || lease_at(1);
         let (first, others) = keys.split_at(keys.len().min(1));
-        let one = |action, format| LockCommand::new(first, action, format);
-        let all = |action, format| LockCommand::new(keys, action, format);
+        let one = |action, format| LockCommand::new(first, action, format).map(Command::Lock);
+        let all = |action, format| LockCommand::new(keys, action, format).map(Command::Lock);
         match self {
             Script::Release(format) => one(Action::Release(expected()?), format),
             Script::ReleaseAll(format) => all(Action::Release(expected()?), format),
             Script::Delete => one(Action::Release(None), Format::Count),
             Script::Renew(format) => one(expire(expected()?, millis()?)?, format),
             Script::RenewIfPositive if millis()? <= 0 => one(Action::Exists(expected()?), Format::Count),
-            Script::RenewIfPositive => one(Action::Renew(expected()?, lease()?), Format::Count),
+            Script::RenewOrPersist if millis()? <= 0 => one(Action::Persist(own()?), Format::Count),
+            Script::RenewIfPositive | Script::RenewOrPersist => {
+                one(Action::Renew(expected()?, lease()?), Format::Count)
+            }
+            Script::RenewInTime => {
+                one(Action::RenewInTime { value: own()?, least: millis()?, lease: lease_at(2)? }, Format::Count)
+            }
             Script::RenewAll(format) => all(Action::Renew(expected()?, lease()?), format),
             Script::Extend { is_older } => {
                 let millis = if is_older { lease().and(millis())? } else { millis()? };
@@ -176,7 +191,7 @@ impl Script {
             Script::Ttl { otherwise } => one(Action::TtlIfEqual(own()?, TtlFormat::AtLeast(otherwise)), Format::Count),
             Script::SecondsOrError => one(Action::TtlIfEqual(own()?, TtlFormat::SecondsOrError), Format::Count),
             Script::ShortestTtl => all(Action::TtlIfEqual(own()?, TtlFormat::MillisOrNull), Format::Count),
-            Script::GetWithTtl => one(Action::GetWithTtl, Format::Count),
+            Script::GetWithTtl { is_null_if_free } => one(Action::GetWithTtl { is_null_if_free }, Format::Count),
             Script::Acquire(format) => one(Action::Acquire(own()?, Some(lease()?)), format),
             Script::AcquireAll => all(Action::Acquire(own()?, Some(lease()?)), Format::Count),
             Script::AcquireOrRenew(format) => one(Action::AcquireOrRenew(own()?, lease()?), format),
@@ -192,7 +207,8 @@ impl Script {
             Script::TimeFirst(script) => script.call(keys, &[argument(1)?, argument(0)?]),
             Script::InKeys(script) => script.call(first, others),
             Script::AfterDatabase(script) => database(argument(0)?).and_then(|()| script.call(keys, &argv[1..])),
-            Script::Redisson(script) => script.call(keys, argv),
+            Script::Redisson(script) => script.call(keys, argv).map(Command::Lock),
+            Script::Probe => Ok(Command::Reply(Reply::Null)),
             Script::Refused(why) => Err(unsupported(why)),
         }
     }

@@ -5,7 +5,7 @@ use wardlock_protocol::Millis;
 
 use super::{
     action::{Action, Format},
-    command::{integer, lease, lowercase, millis, unsupported},
+    command::{PURPOSE, integer, lease, lowercase, millis, unsupported},
     resp::Reply,
 };
 
@@ -35,8 +35,8 @@ pub(super) enum Expiry {
 }
 
 pub(super) fn parse(value: Bytes, options: &[&[u8]]) -> Result<(Action, Format), Reply> {
-    let syntax =
-        || unsupported("syntax error: SET takes NX, XX or IFEQ value; GET; and one of EX, PX, EXAT, PXAT and KEEPTTL");
+    let usage = "SET takes NX, XX or IFEQ value; GET; and one of EX, PX, EXAT, PXAT and KEEPTTL";
+    let syntax = || Reply::error(format_args!("syntax error: {usage}; {PURPOSE}"));
     let (mut if_free, mut if_held, mut expected, mut format) = (false, false, None, Format::Status);
     let (mut options, mut expiry, mut unit) = (options.iter(), None, None);
     while let Some(option) = options.next().map(|option| lowercase(option)) {
@@ -45,6 +45,7 @@ pub(super) fn parse(value: Bytes, options: &[&[u8]]) -> Result<(Action, Format),
             "xx" => if_held = true,
             "get" => format = Format::Previous,
             "ifeq" if expected.is_none() => expected = Some(*options.next().ok_or_else(syntax)?),
+            "ifne" | "ifdeq" | "ifdne" => return Err(unsupported(usage)),
             _ if unit.as_ref().is_some_and(|unit| *unit != option) => return Err(syntax()),
             "keepttl" => (expiry, unit) = (Some(Expiry::Keep), Some(option)),
             "ex" | "px" | "exat" | "pxat" => {
@@ -76,7 +77,7 @@ pub(super) fn parse(value: Bytes, options: &[&[u8]]) -> Result<(Action, Format),
 fn parse_expiry(time: &[u8], unit: &str) -> Result<Expiry, Reply> {
     match millis(time, unit)? {
         ..=0 if integer(time)? > 0 => Ok(Expiry::Past),
-        millis => lease(millis).map(Expiry::After).map_err(Reply::error),
+        millis => lease(millis).map(Expiry::After),
     }
 }
 

@@ -152,7 +152,7 @@ impl<'a> Subscriptions<'a> {
     ) -> Result<Reply, Reply> {
         let keys: Vec<Vec<Name>> = channels.iter().copied().map(keys_of).collect::<Result<_, _>>()?;
         if self.0.len() + channels.len() > CHANNELS {
-            return Err(Reply::error(format_args!("a connection has at most {CHANNELS} channels")));
+            return Err(Reply::refused(format_args!("a connection has at most {CHANNELS} channels")));
         }
         let replies = channels.iter().copied().map(Bytes::copy_from_slice).zip(keys).map(|(channel, keys)| {
             let wakeups = keys.into_iter().enumerate().map(|(index, key)| {

@@ -80,7 +80,7 @@ func (s *sequence) compareRedis(client [2]redisClient, words []string) {
 	words[0] = pick(s, kind, strings.ToLower(kind))
 	ours := client[front].call(words...)
 	s.note("%q: %s", words, ours)
-	if strings.HasPrefix(ours, "-ERR") && refusable.MatchString(line) {
+	if strings.HasPrefix(ours, "-REFUSED") && refusable.MatchString(line) {
 		s.counts[kind+", refused"]++
 		return
 	}
@@ -150,8 +150,12 @@ func (s *sequence) redisCommand() []string {
 	case "EXPIREAT", "PEXPIREAT":
 		return []string{kind, key(), when(kind)}
 	case "EVAL":
-		script := fmt.Sprintf(guarded, pick(s, "'del', KEYS[1]", "'pexpire', KEYS[1], ARGV[2]"))
-		return []string{kind, script, "1", key(), value(), pick(s, "1000000", "2000000", "0", "-1")}
+		call, unit := pick(s, "'del', KEYS[1]", "'unlink', KEYS[1]", "'pexpire', KEYS[1], ARGV[2]"), 1000
+		if s.IntN(4) == 0 {
+			call, unit = "'expire', KEYS[1], ARGV[2]", 1
+		}
+		script := fmt.Sprintf(guarded, call)
+		return []string{kind, script, "1", key(), value(), fmt.Sprint(pick(s, 1000, 2000, 0, -1) * unit)}
 	case "HELLO":
 		return []string{kind, pick(s, "2", "3", "4")}
 	default:

@@ -188,7 +188,7 @@ async fn a_command_that_would_have_to_give_up_its_grant_changes_nothing() {
     let mut client = Client::of(&fake);
     for command in ["SET a w XX EX 9", "SET a v XX", "SET a w IFEQ v EX 9"] {
         fake.answers(held());
-        assert!(client.ask(command).await.starts_with("-ERR"), "{command}");
+        assert!(client.ask(command).await.starts_with("-REFUSED"), "{command}");
     }
     assert_eq!(fake.asked(), []);
 }

@@ -22,6 +22,7 @@ mod copies;
 mod credentials;
 mod data_loss;
 mod deploy;
+mod dev_refusals;
 mod dns;
 mod elect_run;
 mod faults;

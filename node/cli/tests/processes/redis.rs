@@ -93,13 +93,13 @@ fn commands(redis: &mut Redis) {
         SET a w NX GET => v
         EXISTS a a free => :2
         TTL free => :-2
-        EXPIRE a 10 GT => -ERR an expiry takes no options…
-        EXPIRE a 86401 => -ERR invalid expire time…
+        EXPIRE a 10 GT => -REFUSED an expiry takes no options…
+        EXPIRE a 86401 => -REFUSED invalid expire time…
         EXPIRE a 86400 => :1
         TTL a => :86…
         SET free v XX EX 10 => $-1
         SET a w IFEQ w EX 10 => $-1
-        SET a w XX EX 10 => -ERR the key has another value…
+        SET a w XX EX 10 => -REFUSED the key has another value…
         SET a v XX EX 5900 => +OK
         TTL a => :5…
         SET a v IFEQ v EX 4900 => +OK
@@ -111,18 +111,22 @@ fn commands(redis: &mut Redis) {
         SETNX a v => :1
         PTTL a => :-1
         PEXPIREAT a 1 => :1
-        SET a v => -ERR SET needs NX, XX or IFEQ; this is Wardlock…
+        SET a v => -REFUSED SET needs NX, XX or IFEQ; this is Wardlock…
         SET a v NX XX => -ERR syntax error…
         SET a v NX PX 0 => -ERR invalid expire time…
-        SET a v NX EX 9223372036854775807 => -ERR invalid expire time…
+        SET a v NX EX 9223372036854775807 => -REFUSED invalid expire time…
         SET a v NX PX 1.5 => -ERR value is not an integer…
-        SETEX a 1 v => -ERR SET needs NX…
-        INCR a => -ERR unknown command 'incr'; this is Wardlock…
+        SETEX a 1 v => -REFUSED SET needs NX…
+        INCR a => -REFUSED unknown command 'incr'; this is Wardlock…
+        WAITAOF 0 0 0 => -ERR unknown command 'waitaof'…
+        CLUSTER SLOTS => -ERR This instance has cluster support disabled…
+        CLIENT TRACKING on => -ERR unknown subcommand…
+        SET a v IFNE w EX 10 => -REFUSED…
         GET => -ERR wrong number of arguments for 'get' command
-        SELECT 1 => -ERR there is only database 0…
+        SELECT 1 => -REFUSED there is only database 0…
         AUTH secret => -ERR AUTH <password> called without any password…
         MULTI => +OK
-        SET a v NX => +QUEUED
+        SET a v NX => -REFUSED transactions are not supported…
         EXEC => -EXECABORT…
         EXISTS a => :0
         SET short v NX PX 1 => +OK",
@@ -131,8 +135,8 @@ fn commands(redis: &mut Redis) {
     assert_eq!(redis.call(&[b"SETNX", "\u{e4} \r\n".as_bytes(), b"\xff\0%41\r\n"]), ":1");
     assert_eq!(redis.call(&[b"GET", "\u{e4} \r\n".as_bytes()]), r"\xff\x00%41\r\n");
     assert_eq!(redis.call(&[b"SETNX", b"largest", &[0xff; 1_024]]), ":1");
-    assert!(redis.call(&[b"SETNX", b"a", &[0xff; 1_025]]).starts_with("-ERR the value of a lock"));
-    assert!(redis.call(&[b"SETNX", b"\xff", b"v"]).starts_with("-ERR a key is the name of a lock"));
+    assert!(redis.call(&[b"SETNX", b"a", &[0xff; 1_025]]).starts_with("-REFUSED the value of a lock"));
+    assert!(redis.call(&[b"SETNX", b"\xff", b"v"]).starts_with("-REFUSED a key is the name of a lock"));
 }
 
 fn renewals_by_set(redis: &mut Redis) {
@@ -143,7 +147,7 @@ fn renewals_by_set(redis: &mut Redis) {
         SETEX j 5900 v => +OK
         SET j v XX KEEPTTL GET => v
         TTL j => :5…
-        SET j w EX 9 => -ERR SET needs NX…
+        SET j w EX 9 => -REFUSED SET needs NX…
         SET j v XX EXAT 1 => +OK
         SET j ADDED:1@here NX EX 600 => +OK
         SET j ADDED:2@here XX EX 4900 => +OK
@@ -169,10 +173,26 @@ fn scripts_without_a_program(redis: &mut Redis) {
         EVALSHA 2e1257df468c334a0dcc2ca4577c3c13f32fce24 1 lua 590 v => :0
         TTL lua => :5…
         EVALSHA 55aab60f930aa7812474a8f26f53a209edf7b8e1 2 lua v => :1
+        Laravel's refresh, which removes the expiry if its time is 0
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua v 600 => :0
+        SETNX lua v => :1
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua v 0 => :1
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua w 0 => :0
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua w 600 => :0
+        TTL lua => :-1
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua v 5900 => :1
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua v 0 => -REFUSED the expiry of a lock cannot be removed…
+        EVALSHA d5f94f1848f0c54fff99d99dbc4d54184a157c02 1 lua v 172800 => -REFUSED invalid expire time…
+        TTL lua => :5…
+        read-only calls, and redlock-universal's batch
+        EVALSHA_RO 78d2ca48a6dc9ef6892059792a3a0c5237733d64 1 lua => v :5…
+        EVALSHA_RO 8e4905cee18e7c3188d10f2b8b170e403baed34f 1 lua v => -ERR Write commands are not allowed…
+        DEL lua => :1
+        EVALSHA 514d8d1b08387624661da2a9098d3949b633eb3a 1 lua v 9000 => -REFUSED acquireBatch…
         sherlock without an expiry, another database, and Redisson 3.18
         EVALSHA 7bcdefae3714859f68f1f2377bddae74a1af9391 1 lua v -1 => -ERR invalid expire time…
-        EVALSHA 1b77b94aa78451d55dfa97e18819bfbfc596cb5b 1 lua 1 v 9000 => -ERR there is only database 0…
-        EVALSHA dad0f8d619e548e04f21fb48d50be5034df3adae 1 lua 9000 v => -ERR only getLock() of Redisson 3.24…
+        EVALSHA 1b77b94aa78451d55dfa97e18819bfbfc596cb5b 1 lua 1 v 9000 => -REFUSED there is only database 0…
+        EVALSHA dad0f8d619e548e04f21fb48d50be5034df3adae 1 lua 9000 v => -REFUSED only getLock() of Redisson 3.24…
         EXISTS lua => :0",
     );
 }
@@ -193,13 +213,15 @@ fn scripts(redis: &mut Redis) {
         else return 0 end";
     let sha = redis.call(&[b"SCRIPT", b"LOAD", source.as_bytes()]);
     for changed in [source.replace("==", "~="), source.replace("\r\n", " "), format!("--[[\n{source}\n--]]")] {
-        assert!(redis.call(&[b"EVAL", changed.as_bytes(), b"1", b"s", b"v"]).starts_with("-ERR unknown script"));
+        assert!(redis.call(&[b"EVAL", changed.as_bytes(), b"1", b"s", b"v"]).starts_with("-REFUSED unknown script"));
     }
     for comment in ["--[[ a\nb ]]", "--[=[ ]] ]=]", "--[ a\n"] {
         let commented = source.replace("then", &format!("then {comment}"));
         assert_eq!(redis.call(&[b"EVAL", commented.as_bytes(), b"1", b"s", b"v"]), ":0", "{comment}");
     }
-    assert!(redis.call(&[b"SCRIPT", b"LOAD", format!("{source} --[[").as_bytes()]).starts_with("-ERR unknown script"));
+    assert!(
+        redis.call(&[b"SCRIPT", b"LOAD", format!("{source} --[[").as_bytes()]).starts_with("-REFUSED unknown script")
+    );
     // The scripts of node-redlock 5 and Spring Integration, which need no loading.
     let (all, renew_all) = ("96da70f7716f27d278a5218544df37fd8b0a5e4c", "aed6f382e410db8ba7926d4e5e9aab410bf2a78a");
     let obtain = "175897a4e379e99e79a54937be09226f76cdcfe5";
@@ -215,7 +237,7 @@ fn scripts(redis: &mut Redis) {
         EVALSHA {renew_all} 3 r s t w 600000 => :3
         EVALSHA {renew_all} 2 r free w 600000 => :0
         EVALSHA {sha} 2 s => -ERR the number of keys…
-        EVALSHA {sha} 1 s => -ERR the script lacks an argument
+        EVALSHA {sha} 1 s => -REFUSED the script lacks an argument
         SCRIPT EXISTS {sha} 00 => :1 :0
         EVALSHA 00 0 => -NOSCRIPT…"
     ));
@@ -244,9 +266,9 @@ fn native_clients(redis: &mut Redis, dev: &Dev) {
         "SET n v NX => $-1
         GET n => wardlock:native
         DELEX n IFEQ wardlock:native => :0
-        DEL n => -ERR lock \"n\" is held by the native client \"worker\"…
-        PEXPIRE n 100 => -ERR lock…
-        SET n v XX EX 9 => -ERR the key has another value…",
+        DEL n => -REFUSED lock \"n\" is held by the native client \"worker\"…
+        PEXPIRE n 100 => -REFUSED lock…
+        SET n v XX EX 9 => -REFUSED the key has another value…",
     );
     assert!(dev.get("/metrics").body.contains(r#"op="redis_acquire""#));
 }
@@ -283,10 +305,10 @@ fn a_refusal_on_a_held_key_is_logged_counted_and_a_finding() {
     Redis::connect(&fleet.address(5)).check(
         "CLIENT SETNAME billing => +OK
         SET a v NX EX 600 => +OK
-        PERSIST free => -ERR…
-        PERSIST a => -ERR…
-        SET a w XX EX 9 => -ERR…
-        EVAL abc 2 free a => -ERR unknown script…
+        PERSIST free => -REFUSED…
+        PERSIST a => -REFUSED…
+        SET a w XX EX 9 => -REFUSED…
+        EVAL abc 2 free a => -REFUSED unknown script…
         EVALSHA 0123 1 a => -NOSCRIPT…",
     );
     for refused in ["command PERSIST", "command SET", "script a9993e364706816aba3e25717850c26c9cd0d89d", "script 0123"]
@@ -296,6 +318,45 @@ fn a_refusal_on_a_held_key_is_logged_counted_and_a_finding() {
     }
     let metrics = exchange(fleet.base + 1, "GET", "/metrics", b"", &[]).unwrap().body;
     assert!(metrics.contains("wardlock_redis_held_key_refusals_total 4\n"), "{metrics}");
+    assert!(metrics.contains("wardlock_redis_refusals_total 5\n"), "{metrics}");
+}
+
+#[test]
+fn an_unknown_script_is_logged_counted_and_a_finding_however_it_arrives() {
+    let mut fleet = Fleet::unstarted();
+    let (certs, address) = (fleet.dir.path().join("certs"), fleet.address(5));
+    fleet.start(1, &format!("--bootstrap --data-dir d1 --certs-hint {} --redis-listen {address}", certs.display()));
+    fleet.settle(1, 1);
+    let mut redis = Redis::connect(&address);
+    // A new spelling of a known script is no refusal. Its SHA-1 is unknown until the client loads it.
+    let known = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('unlink',KEYS[1]) else return 0 end";
+    let (known_sha, load) = (
+        "3b1bef67ff2d681023c7844f41d8d0e4df3a178c",
+        format!("*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${}\r\n{known}", known.len()),
+    );
+    redis.0.get_mut().write_all(format!("EVALSHA {known_sha} 0\r\n{load}\r\n").as_bytes()).unwrap();
+    assert!(redis.reply().starts_with("-NOSCRIPT"));
+    assert_eq!(redis.reply(), known_sha);
+
+    let oversized = format!("SCRIPT LOAD {} => -REFUSED…", "x".repeat(1 << 17));
+    let cases = [
+        ("SCRIPT LOAD a => -REFUSED unknown script…", "script 86f7e437faa5a7fce15d1ddcb9eaeaea377667b8"),
+        ("EVAL b 0 => -REFUSED unknown script…", "script e9d71f5ee7c92d6dc9e92ffdad17b8bd49418f98"),
+        ("EVAL_RO c 1 free => -REFUSED unknown script…", "script 84a516841ba77a5b4648de2cd0dfcb30ea46dbb4"),
+        ("EVALSHA 01 1 free => -NOSCRIPT…", "script 01"),
+        ("EVALSHA_RO 02 0 => -NOSCRIPT…", "script 02"),
+        ("MULTI => +OK\nEVALSHA 03 0 => -REFUSED…\nEXEC => -EXECABORT…", "script 03"),
+        ("FUNCTION LOAD a => -REFUSED…", "command FUNCTION"),
+        ("FCALL renew 1 free => -REFUSED…", "command FCALL"),
+        (&oversized, "oversized command"),
+    ];
+    for (commands, refused) in cases {
+        redis.check(commands);
+        fleet.logs(1, &format!("{refused}\""));
+        doctor_says(fleet.base + 1, &format!("{refused} of the client"));
+    }
+    let metrics = exchange(fleet.base + 1, "GET", "/metrics", b"", &[]).unwrap().body;
+    assert!(metrics.contains(&format!("wardlock_redis_refusals_total {}\n", cases.len())), "{metrics}");
 }
 
 #[test]

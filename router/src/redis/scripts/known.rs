@@ -19,10 +19,12 @@ pub(super) const KNOWN: &[(&str, &[Row])] = &[
             &["00583931c4e4d483f6233879c133c71ed5393f9d", "cf0e94b2e9ffc7e04395cf88f7583fc309985910",
               "194f3902b2dd08557818d09fc2e7682d91480e53", "647c65a442733a1aa440f99908d249d13b4d6c4a",
               "b70c2384248f88e6b75b9f89241a180f856ad852", "963db4d9f0ccfdb859098be0b29f8b41dc02ed97",
-              "8e4905cee18e7c3188d10f2b8b170e403baed34f", "a4aada0b36710970eedaaaeec4a6b7d8c78c4f80"]),
+              "8e4905cee18e7c3188d10f2b8b170e403baed34f", "a4aada0b36710970eedaaaeec4a6b7d8c78c4f80",
+              "fd83166fb3d7235e3ace652b700c9e217c1adc1f", "214e1c161eb5177cc543a91292524c54fdee69a5"]),
         ("7c388415956e34d8c2742730b4e43d18b8498a24", Renew(Count),
             &["d75bb8b5bd13532ddedd17762e772346e39b321e", "a7aba3bc5d6e99b3003da8b9d80a63b9f4092ecf",
-              "67256370c2d1c87e2250898075542b1a7fa5b917", "ba015a80261b616e7a62d35df0b8e3edbe6c9414"]),
+              "67256370c2d1c87e2250898075542b1a7fa5b917", "ba015a80261b616e7a62d35df0b8e3edbe6c9414",
+              "e218d686a8f90368e5cd45074f06ce766cad9987", "477a1717ecac4975f048b12a6e701e5d3f75339c"]),
         // The same with parentheses around the condition, and without `else`.
         ("6f2b2539dbc710db16739fb4a43bc8e2d6588ef3", Release(Count), &[]),
         ("91f9f41c16b20ff7a8224676905f043b1b65c2a2", Release(Count), &[]),
@@ -30,6 +32,15 @@ pub(super) const KNOWN: &[(&str, &[Row])] = &[
         ("db760eebf70a009d29595131a764d7c2c1867b2f", Renew(Count), &[]),
         ("62fa51931c7089020e168d0219e2ae1754dfa7df", Renew(Count), &[]),
         ("ac0a8c291376e8ad58a155161b3c2b86a736568d", Renew(Count), &[]),
+        // The same four forms with `unlink`, and with `expire`.
+        ("57f4dd85769cd720d0cfd55c0feb1ce25b9b5430", Release(Count), &[]),
+        ("979f17f8a54db9c032bdd1a84f2e5a12f4910f67", Release(Count), &[]),
+        ("c530fa79a7f28a10df305ab6bb3301c5105d94cf", Release(Count), &[]),
+        ("497f35905b6d33865681b304a05af779ad5f882f", Release(Count), &[]),
+        ("7f2bd8a433cf513070521c349ecf71131a542dd3", InSeconds(&Renew(Count)), &[]),
+        ("0c1360c5043d7a62ffdae3c00981dc70bb861a9d", InSeconds(&Renew(Count)), &[]),
+        ("46cbb5a53978af1b15a49e4a1484636e9e36f751", InSeconds(&Renew(Count)), &[]),
+        ("fa7f0fc67498cf3bce1a90ec7e942256bc9cc257", InSeconds(&Renew(Count)), &[]),
     ]),
     ("redis-py", &[
         ("98acd4789ea1dc5337a7e5195ff7278e4632e002", Release(Count), &["c3f8721cbb97f72bc19e972846bd7aaf91901658"]),
@@ -105,7 +116,7 @@ pub(super) const KNOWN: &[(&str, &[Row])] = &[
     ("redlock for Ruby", &[
         ("2039eb4fab25e80ebb97b3df5684da32339cf5e7", RenewOrAcquireIfAsked,
             &["a90bf4be8a6e440e3cc24540eb2f9ff1e16fbcc3", "ceb2b2062e40c51a2b3963fd078bc71f11bdc65c"]),
-        ("05be02574de4726c941869c5dfd926a3367f50f9", GetWithTtl,
+        ("05be02574de4726c941869c5dfd926a3367f50f9", GetWithTtl { is_null_if_free: false },
             &["cd1ae9bb543136ebc0a80a277cd59a7cec83b296", "78d2ca48a6dc9ef6892059792a3a0c5237733d64"]),
     ]),
     ("@sesamecare-oss/redlock", &[
@@ -134,6 +145,23 @@ pub(super) const KNOWN: &[(&str, &[Row])] = &[
         ("411576046c1e96dca273fea8bb95eae4d992e484", InKeys(&Release(Count)),
             &["55aab60f930aa7812474a8f26f53a209edf7b8e1"]),
     ]),
+    ("Laravel", &[
+        ("3aca58350f70c87e14534e1ced161b4fec67f70b", InSeconds(&RenewOrPersist),
+            &["d5f94f1848f0c54fff99d99dbc4d54184a157c02"]),
+    ]),
+    ("redlock-universal", &[
+        ("36c10c6fc9922a72a38c394a713b858c58c2128b", RenewInTime, &["c000e088bd4aca36ab429d3b7a16fc736f4cb6f1"]),
+        ("2e3efd52d9e00a7dd51d064513637302eca50b81", GetWithTtl { is_null_if_free: true },
+            &["994908155dadb1bed08a5af6dee7fedf956c4826"]),
+        ("3b5437aa9b994ac4b64fda0ddbd4473d139334d9", Refused("acquireBatch is not supported; acquire each lock"),
+            &["514d8d1b08387624661da2a9098d3949b633eb3a"]),
+    ]),
+    ("node-redis-warlock", &[
+        ("2e4c41c05137ee2dfc0ef07079438c91e827d45e", Release(Count),
+            &["8797e0a1d8a2721e3b17f21ae1236166a81be165", "5cc368fb92acd8fee3a986dc8e971d6cf28c3b44"]),
+        ("c5ff8eb984565b1c9e962e833e2c02b3c9d162c0", InKeys(&TimeFirst(&RenewAll(StatusOrZero))),
+            &["78d3bb55c589f1b2edf66f3527f5017f8dfcd6bb"]),
+    ]),
     ("Redisson", &[
         ("8d2be896ebc2c2c8696eb1b7552b835e44b6feaf", Redisson(RLock::Lock),
             &["149c5a8bf18676fd99e9e6e24923bd64d9b62f94"]),
@@ -146,6 +174,8 @@ pub(super) const KNOWN: &[(&str, &[Row])] = &[
         ("b284020b517e887147d9a98131e38ac071907215", Redisson(RLock::Expire),
             &["3fd750e0b43af99dbd223e5523718f18cded3664"]),
         ("5c78f8e0f1a5e0043cabf78f4b3533d025d4f43f", Delete, &["605e338249a7a1d40df83b04f7658354f883b41b"]),
+        ("c22f9474304786bf66ecce7ad27757f8991bd42e", Probe, &["444506ed6079843ae4590ff6caf5f677dae3a35f"]),
+        ("04e37063e4fcb1922084460dca53b44db61e66f3", Probe, &[]),
         ("1de9b2f7ab20baa2f63c8123be07b729810ae24f", Refused(OLD_REDISSON),
             &["9401052d872adfd0179ef8c8e8c028512707629a"]),
         ("a843172f012d13cdf3432683c3782531455ab8f9", Refused(OLD_REDISSON),

@@ -11,12 +11,13 @@ use serde_json::Value;
 pub(super) const REDACTED: &str = "[redacted]";
 
 /// The rest of a line after one of these patterns comes from a client, a command line, a file or another program.
-const CUT_AFTER: [&str; 11] = [
+const CUT_AFTER: [&str; 12] = [
     // At these levels, libraries print whatever passes through them.
     r"\b(?:DEBUG|TRACE)\b",
     "an operator has broken a lock",
     "a deadlock is broken",
     "was refused on a held key",
+    "a Redis command was refused",
     "an etcd call was refused",
     "the access rules cannot be read",
     "backup[_-]upload[^`]",
