@@ -13,11 +13,14 @@ CONNECTION = [
     "AUTH other x",
     "HELLO 3 AUTH other x",
     "HELLO 4",
+    "NOTHING k",
+    "CLIENT NOTHING",
+    "CLUSTER SLOTS",
     "EXEC",
     "DISCARD",
     "UNWATCH",
     "MULTI x",
-    "MULTI,MULTI,SETNX k v,DISCARD",
+    "MULTI,MULTI,DISCARD",
     "MULTI,RESET",
     "CLIENT REPLY SKIP,PING",
     "CLIENT REPLY SKIP,CLIENT REPLY SKIP,PING",
@@ -53,12 +56,26 @@ SCRIPTS = [
     "c75a9bf1538efcdb1f383acc3e273c5089d57e58 1 k v 600000",
     "f908d3f43dbcabc68fc0c9ecaf1fa4a285ecdb0a 1 k v",
     "241e4ca540a1cc4ec1f32d9eb9f879e607d7e6e5 1 k v",
+    # redlock-universal. The second call asks for more time than any key has left.
+    "c000e088bd4aca36ab429d3b7a16fc736f4cb6f1 1 k v 1000 600000",
+    "c000e088bd4aca36ab429d3b7a16fc736f4cb6f1 1 k v 400000 600000",
+    "994908155dadb1bed08a5af6dee7fedf956c4826 1 k",
+    # node-redis-warlock.
+    "78d3bb55c589f1b2edf66f3527f5017f8dfcd6bb 3 k 600000 v",
+    "5cc368fb92acd8fee3a986dc8e971d6cf28c3b44 1 k v",
     # sherlock.
     "7bcdefae3714859f68f1f2377bddae74a1af9391 1 k v 600",
     "8a7fdef25bdef981900f982f5773edaf35000372 1 k v 600",
     "bfb9f817b2e860fe4fc58656b2bf657d3fdc2be1 1 k v",
 ]
-STATES = ["PING", "SETNX k w", "SET k v NX EX 300", "SETNX k v,SETNX j v", "SET k v NX EX 300,SET j v NX EX 200"]
+STATES = [
+    "PING",
+    "SETNX k w",
+    "SET k w NX EX 300",
+    "SET k v NX EX 300",
+    "SETNX k v,SETNX j v",
+    "SET k v NX EX 300,SET j v NX EX 200",
+]
 LOCK = "EVALSHA 149c5a8bf18676fd99e9e6e24923bd64d9b62f94 1 k 40000 {owner}"
 UNLOCK = "EVALSHA 6866459238a13a701d42f4971f12d9f3a50e2442 3 k channel latch-{id} 0 40000 {owner} PUBLISH 60000"
 RENEW = "EVALSHA 6a3d31570dc6f4b0bd32bcdc8e75667747c6f635 2 k j 40000 {owner} {owner}"

@@ -1,6 +1,7 @@
 """The checks and measurements of `run`, which prepares the programs and describes the arguments."""
 
 import os
+import re
 import shlex
 import statistics
 import subprocess
@@ -60,7 +61,15 @@ def check_libraries(built: Path, place: Path, server: Redis | Wardlock, started:
         lockers.check(locker, connect(server.front.port))
         if locker.name in lockers.WAITING and isinstance(server, Wardlock):
             lockers.check_wake_up(locker, connect(server.front.port))
+        if locker.name.startswith("Laravel") and isinstance(server, Wardlock):
+            lockers.check_refusal(locker)
     print(f"{server.name}, programs that pass: {', '.join(locker.name for locker in started)}")
+
+
+def logged_refusals(place: Path) -> set[str]:
+    """Leaves out the refusals that redis-py's tests and `check_refusal` ask for."""
+    lines = (line for log in place.glob("router-*.log") for line in log.read_text().splitlines())
+    return {line for line in lines if "was refused" in line and not re.search("SET needs NX|24 hours", line)}
 
 
 def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: float) -> None:
@@ -68,6 +77,7 @@ def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: flo
     with ExitStack() as stack:
         baseline, wardlock = Redis(stack, place), Wardlock(stack, place, binary, LISTEN)
         commands.compare(baseline.primary.port, wardlock.ports[0], "commands", commands.cases())
+        earlier_refusals = logged_refusals(place)
         # Libraries remember what a server supports, so each server gets its own programs.
         programs = {}
         for server in (baseline, wardlock):
@@ -75,6 +85,9 @@ def check(binary: str, built: Path, place: Path, only_faults: bool, seconds: flo
             if not only_faults:
                 check_libraries(built, place, server, started)
             programs[server.name] = [locker for locker in started if locker.name not in lockers.CARELESS]
+        # Users take such a line for proof that their program does not fit.
+        refusals = logged_refusals(place) - earlier_refusals
+        assert not refusals, f"a listed library causes a refusal: {refusals}"
         if not only_faults:
             commands.compare(baseline.primary.port, wardlock.ports[0], "scripts", commands.script_cases())
         rounds = faults.by_turns(lockers.PREFIX, programs[wardlock.name], wardlock.native_locker(stack))

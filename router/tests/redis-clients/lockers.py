@@ -36,6 +36,7 @@ def programs(built: Path) -> dict[str, list[str]]:
         core, provider = built.glob(f"shedlock-*-{version}.jar")
         return java("Locker shedlock", core, provider)
 
+    php = ["php", "-d", "display_errors=stderr", f"{SOURCES}/php/locker.php"]
     return {
         **{name: [sys.executable, f"{SOURCES}/python/locker.py", name] for name in PYTHON},
         "bsm/redislock": [f"{built}/bsm"],
@@ -44,6 +45,10 @@ def programs(built: Path) -> dict[str, list[str]]:
         "node-redlock 5": ["node", f"{SOURCES}/node/locker.js", "redlock5"],
         "@sesamecare-oss/redlock": ["node", f"{SOURCES}/node/locker.js", "@sesamecare-oss/redlock"],
         "redis-semaphore": ["node", f"{SOURCES}/node/semaphore.js"],
+        "redlock-universal": ["node", f"{SOURCES}/node/universal.js"],
+        "node-redis-warlock": ["node", "--no-deprecation", f"{SOURCES}/node/warlock.js"],
+        "Laravel with phpredis": [*php, "phpredis"],
+        "Laravel with Predis": [*php, "predis"],
         "Spring": java("Locker spring"),
         "Redisson": java("RedissonLocker"),
         "ShedLock with safeUpdate": java("Locker shedlock-safe"),
@@ -81,6 +86,15 @@ def check(locker: Locker, rival: redis.Redis) -> None:
         locker.call("unlock", key)
         assert (rival.get(key), rival.pttl(key)) == ("rival", -1), f"{locker.name} has changed a rival's lock"
         rival.delete(key)
+
+
+def check_refusal(locker: Locker) -> None:
+    """For Wardlock only: an expiry of two days must raise an error, and not look like a held lock."""
+    key, two_days = f"{PREFIX}refused", 172_800_000
+    assert not locker.call("lock", key, two_days) and "24 hours" in locker.answer, f"{locker.name}: {locker.answer}"
+    locker.expect(True, "lock", key)
+    assert not locker.call("extend", key, two_days) and "24 hours" in locker.answer, f"{locker.name}: {locker.answer}"
+    locker.expect(True, "unlock", key)
 
 
 def check_watchdog(locker: Locker, observer: redis.Redis) -> None:
