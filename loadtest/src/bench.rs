@@ -247,11 +247,13 @@ impl Bench {
                 (Some(counts), Some(lateness))
             }
         };
-        self.drain(running, end, DRAIN).await;
+        // A lock passes on only once in a round, so the end of a long queue has to wait for its timeout.
+        self.drain(running, end, DRAIN + workload.wait).await;
         self.load.target.learn_leaders().await;
         let recorder = {
             let mut state = self.load.state();
             state.observer = None;
+            state.waiting.clear();
             state.recorder.end();
             std::mem::replace(&mut state.recorder, Recorder::new(0, false))
         };

@@ -7,6 +7,7 @@ mod measurement;
 pub(crate) mod plan;
 pub(crate) mod ramp;
 mod reference;
+pub(crate) mod setup;
 pub(crate) mod state;
 pub(crate) mod sweep;
 pub(crate) mod sweep_file;

@@ -12,6 +12,7 @@
 pub(crate) mod connections;
 #[cfg(feature = "peers")]
 mod etcd;
+mod failover;
 #[cfg(test)]
 pub(crate) mod fake;
 pub(crate) mod http;
@@ -26,20 +27,20 @@ mod slots;
 #[cfg(feature = "peers")]
 mod zookeeper;
 
-use std::{path::PathBuf, str::FromStr, time::Duration};
+use std::{io, path::PathBuf, str::FromStr, time::Duration};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use wardlock_client::Client;
 use wardlock_router::open_files;
 
-use self::keys::Keys;
+use self::{keys::Keys, server::read_token};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The default of `--prefix`, and the prefix of all names in other systems.
 pub(crate) const PREFIX: &str = "load/";
 /// The largest number that `--connections` takes.
-const MAX_CONNECTIONS: u32 = 10_000;
+pub(crate) const MAX_CONNECTIONS: u32 = 10_000;
 /// The files that the generator needs beside its connections.
 const OWN_FILES: usize = 100;
 
@@ -61,8 +62,8 @@ pub(crate) enum Acquired {
     Granted {
         /// The grant.
         grant: Grant,
-        /// Whether the request had to wait.
-        queued: bool,
+        /// The time that the request has spent in the lock's queue.
+        waited: Duration,
     },
     /// Another session holds the lock, and the request did not wait.
     Held,
@@ -114,6 +115,16 @@ pub(crate) enum Protocol {
     Socket,
 }
 
+impl std::fmt::Display for Protocol {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Protocol::Quic => "quic",
+            Protocol::Http => "http",
+            Protocol::Socket => "socket",
+        })
+    }
+}
+
 /// The value of `--connections`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionCount {
@@ -158,7 +169,7 @@ pub(crate) struct TargetArgs {
     /// Address of the cluster: the `https://` or `http://` URL of a gateway, or `HOST:PORT,…` of nodes for QUIC.
     ///
     /// A gateway provides the shard map and the nodes' QUIC addresses. With several gateways, separated by commas, the
-    /// connections of --protocol http and socket are spread over all of them. With the feature `peers`, `etcd://`,
+    /// connections of --protocol http and socket are spread over those that serve. With the feature `peers`, `etcd://`,
     /// `zookeeper://` and `redis://` addresses also work.
     #[arg(
         long = "server",
@@ -182,7 +193,8 @@ pub(crate) struct TargetArgs {
     /// With a bearer token, --protocol http and socket need only `ca.pem`.
     #[arg(long, env = "WARDLOCK_CERTS", value_name = "DIR")]
     pub(crate) certs: Option<PathBuf>,
-    /// File with a bearer token or JWT, whose identity replaces that of the certificate. It is read at the start.
+    /// File with a bearer token or JWT, whose identity replaces that of the certificate. It may be replaced during
+    /// a run.
     #[arg(long, env = "WARDLOCK_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// Server processes on this machine whose CPU and memory are measured. [default: those that listen on the nodes'
@@ -201,12 +213,14 @@ impl TargetArgs {
     pub(crate) async fn client(&self) -> anyhow::Result<Client> {
         // Like a gateway, the generator never blocks its runtime, so it needs no background thread.
         let builder = self.certs.iter().fold(Client::builder().on_current_runtime(), |builder, dir| builder.certs(dir));
-        self.with_token(builder.connect_at(self.seeds()).await?)
+        self.with_token(builder.connect_at(&self.seeds()).await?)
     }
 
     /// Makes a client send the token, if there is one.
     pub(crate) fn with_token(&self, client: Client) -> anyhow::Result<Client> {
-        Ok(self.token()?.map_or_else(|| client.clone(), |token| client.with_token(token)))
+        let Some(path) = self.token_file.clone() else { return Ok(client) };
+        read_token(&path)?;
+        Ok(client.with_token_source(move || read_token(&path).map_err(io::Error::other)))
     }
 
     /// Whether the target is etcd, ZooKeeper or Redis.
@@ -214,13 +228,11 @@ impl TargetArgs {
         matches!(self.target.split_once("://"), Some(("etcd" | "zookeeper" | "redis", _)))
     }
 
-    /// The address from which a client of the library learns the cluster: the nodes, or the first gateway.
-    pub(crate) fn seeds(&self) -> &str {
-        self.target
-            .split_once(',')
-            .map(|(first, _)| first)
-            .filter(|first| first.contains("://"))
-            .unwrap_or(&self.target)
+    /// The addresses from which a client of the library learns the cluster. The library needs the scheme of each URL.
+    pub(crate) fn seeds(&self) -> String {
+        let Some((scheme, _)) = self.target.trim().split_once("://") else { return self.target.clone() };
+        let complete = |url: &str| if url.contains("://") { url.to_owned() } else { format!("{scheme}://{url}") };
+        Vec::from_iter(self.target.split(',').map(str::trim).map(complete)).join(",")
     }
 }
 
@@ -411,8 +423,9 @@ mod tests {
     }
 
     #[test]
-    fn the_library_gets_all_nodes_or_the_first_gateway() {
-        for (target, seeds) in [("a:1,b:2", "a:1,b:2"), ("http://a:1", "http://a:1"), ("http://a:1,b:2", "http://a:1")]
+    fn the_library_gets_all_nodes_or_all_gateways() {
+        for (target, seeds) in
+            [("a:1,b:2", "a:1,b:2"), ("http://a:1", "http://a:1"), ("http://a:1, b:2", "http://a:1,http://b:2")]
         {
             assert_eq!(options(&["--server", target]).target_args.seeds(), seeds);
         }

@@ -14,6 +14,7 @@ use std::{
 use anyhow::Context;
 use futures_util::future::{join, join_all};
 use http::Method;
+use serde::Deserialize;
 use wardlock_client::{Client, internal::node_metrics};
 use wardlock_placement::NodeId;
 
@@ -24,18 +25,37 @@ use crate::{
 
 /// How long a process may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for a gateway that first waits for a node that is down.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connections by which the metrics are read.
 pub(crate) struct Monitor {
     client: Result<Client, String>,
     urls: Vec<(String, Connections)>,
+    /// The cluster as a gateway has described it at the start, if there is no client.
+    described: Option<Members>,
+}
+
+/// The number of a cluster's shards, and its nodes.
+#[derive(Clone, Deserialize)]
+struct Members {
+    #[serde(default)]
+    shards: u32,
+    nodes: Vec<Member>,
+}
+
+#[derive(Clone, Deserialize)]
+struct Member {
+    id: u32,
+    domain: Option<String>,
+    reachable: Option<bool>,
 }
 
 /// The metrics of all processes at about one time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) processes: Vec<Process>,
-    /// `None` without a client certificate.
+    /// `None` if neither a node nor a gateway has described the cluster.
     pub(crate) shape: Option<Shape>,
     /// Why the others are missing.
     failures: Vec<String>,
@@ -63,11 +83,21 @@ impl Monitor {
         // The addresses of nodes are no URLs, and the driver explains a wrong one.
         servers.extend(args.servers(&args.target).unwrap_or_default());
         let urls = servers.into_iter().map(|server| (server.url(), Connections::new(vec![server], 1))).collect();
-        let mut monitor = Monitor { client: args.client().await.map_err(|error| error.to_string()), urls };
+        let client = args.client().await.map_err(|error| error.to_string());
+        let mut monitor = Monitor { client, urls, described: None };
+        if !monitor.has_client() {
+            let described = join_all(monitor.urls.iter().map(|(_, gateway)| Members::ask(gateway))).await;
+            monitor.described = described.into_iter().flatten().next();
+        }
         // A node that answers over QUIC is not asked twice.
         let duplicates = monitor.read().await.duplicates;
         monitor.urls.retain(|(url, _)| !duplicates.contains(url));
         Ok(monitor)
+    }
+
+    /// Whether every node is read, and not only those behind the URLs.
+    pub(crate) fn has_client(&self) -> bool {
+        self.client.is_ok()
     }
 
     pub(crate) async fn read(&self) -> Snapshot {
@@ -97,18 +127,36 @@ impl Monitor {
                 Err(why) => snapshot.failures.push(why),
             }
         }
-        // A node that gives no answer here may still serve, so the others say which ones are down.
-        let is_down = |node: &&NodeId| {
-            let series = format!("member_up{{node=\"{node}\"}}");
-            snapshot.processes.iter().filter_map(|process| process.get(&series)).reduce(f64::max) == Some(0.0)
-        };
-        snapshot.shape = client.map(|_| Shape {
-            nodes: map.nodes.len() as u32,
-            down: map.nodes.keys().filter(is_down).count() as u32,
-            shards: map.shards().count() as u32,
-            zones: BTreeSet::from_iter(map.nodes.values().filter_map(|node| node.domain.as_ref())).len() as u32,
-        });
+        let nodes =
+            map.nodes.iter().map(|(id, node)| Member { id: id.0, domain: node.domain.clone(), reachable: None });
+        let members = client.map(|_| Members { shards: map.shards().count() as u32, nodes: nodes.collect() });
+        snapshot.shape = members.as_ref().or(self.described.as_ref()).map(|members| members.shape(&snapshot));
         snapshot
+    }
+}
+
+impl Members {
+    async fn ask(gateway: &Connections) -> Option<Members> {
+        let parse = |body: &[u8]| serde_json::from_slice::<Members>(body).ok();
+        let Members { shards, .. } = send(gateway, Method::GET, "/api/v1/cluster", "", TIMEOUT, parse).await.ok()?.1?;
+        let Members { nodes, .. } =
+            send(gateway, Method::GET, "/api/v1/cluster/nodes", "", DESCRIBE_TIMEOUT, parse).await.ok()?.1?;
+        Some(Members { shards, nodes })
+    }
+
+    fn shape(&self, snapshot: &Snapshot) -> Shape {
+        // A node that gives no answer here may still serve, so the others say which ones are down.
+        let is_down = |node: &&Member| {
+            let series = format!("member_up{{node=\"{}\"}}", node.id);
+            let heard = snapshot.processes.iter().filter_map(|process| process.get(&series)).reduce(f64::max);
+            heard.map_or(node.reachable == Some(false), |heard| heard == 0.0)
+        };
+        Shape {
+            nodes: self.nodes.len() as u32,
+            down: self.nodes.iter().filter(is_down).count() as u32,
+            shards: self.shards,
+            zones: BTreeSet::from_iter(self.nodes.iter().filter_map(|node| node.domain.as_ref())).len() as u32,
+        }
     }
 }
 
@@ -152,6 +200,14 @@ impl Process {
     pub(crate) fn rate(&self, before: &Process, series: &str) -> Option<f64> {
         let seconds = self.at.checked_duration_since(before.at).filter(|time| !time.is_zero())?.as_secs_f64();
         Some((self.get(series)? - before.get(series)?) / seconds)
+    }
+
+    /// The sum of the rates of a counter's series that have this label.
+    pub(crate) fn rate_with(&self, before: &Process, counter: &str, label: &str) -> f64 {
+        let is_chosen = |series: &&String| {
+            series.strip_prefix(counter).is_some_and(|labels| labels.starts_with('{') && labels.contains(label))
+        };
+        self.samples.keys().filter(is_chosen).filter_map(|series| self.rate(before, series)).sum()
     }
 
     pub(crate) fn is_node(&self) -> bool {

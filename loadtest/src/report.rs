@@ -5,7 +5,8 @@
 //!
 //! # Promises
 //! 1. Latencies are in milliseconds. `latency_ms` counts from the time at which an operation was *due*, and
-//!    `service_ms` from the time of sending. In a closed loop both are equal.
+//!    `service_ms` from the time of sending. In a closed loop both are equal. Only `queue_wait` and `handoff` include
+//!    the time that a caller has waited for a held lock.
 //! 2. A value that could not be measured is `null`, never zero.
 //! 3. An operation that was due and got no answer is an error, and counts in the latencies as at least 10 s.
 //! 4. A report with another [`SCHEMA`] is refused, with both numbers in the error.
@@ -27,6 +28,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::capacity::setup::Setup;
+
 /// The version of the JSON format.
 pub(crate) const SCHEMA: u32 = 2;
 
@@ -42,8 +45,13 @@ pub(crate) struct Report {
     pub(crate) started_ms: Option<u64>,
     /// Why the measurement has ended early.
     pub(crate) stopped: Option<String>,
-    /// The machine, the cluster and the time.
+    /// The objective of `run` or `merge`, if it had one.
+    pub(crate) slo: Option<String>,
+    /// The generator's machine, the cluster and the time.
     pub(crate) env: Env,
+    /// What the cluster's metrics have shown of it; nothing in reports up to 0.5.0.
+    #[serde(default)]
+    pub(crate) setup: Setup,
     /// The requested workload.
     pub(crate) workload: Workload,
     /// The length of the measurement in seconds, without the warm-up.
@@ -197,7 +205,7 @@ pub(crate) struct Latencies {
     pub(crate) all: Figures,
     /// Reads of a lock's state.
     pub(crate) read: Figures,
-    /// Acquires (also refused and queued ones), renewals and releases.
+    /// Acquires (also refused ones, and queued ones without their wait), renewals and releases.
     pub(crate) write: Figures,
     /// Acquires that were granted at once.
     pub(crate) acquire: Figures,

@@ -86,7 +86,10 @@ impl LoadContext {
                         self.state().acquired(client, (session, name, options, asked), acquired, times);
                         return (times.done, true);
                     }
-                    Err(failure) => (Kind::Acquire, Some(name), failure),
+                    Err(failure) => {
+                        self.state().waiting.remove(&(session, name));
+                        (Kind::Acquire, Some(name), failure)
+                    }
                 }
             }
             NextOp::Release { lock, holder, own } => {

@@ -21,7 +21,7 @@ use super::{
     workload::{Hold, ResolvedWorkload},
 };
 use crate::{
-    capacity::state::StateSize,
+    capacity::{setup::Setup, state::StateSize},
     cluster::interrupt::{Interrupted, Signals},
     drivers::Failure,
     monitor::{Monitor, Snapshot, harm::Harm, usage::Usage},
@@ -85,11 +85,13 @@ impl From<&Stop> for anyhow::Error {
 }
 
 impl Guest {
-    /// Checks for room, stores the values, connects and opens the sessions. The metrics are read if `is_monitored`.
+    /// Checks for room, stores the values, connects and opens the sessions. Unless `is_monitored`, the metrics are read
+    /// only once, to describe the cluster in the report.
     pub(crate) async fn connect(load: &RunArgs, args: &GuardArgs, is_monitored: bool) -> anyhow::Result<Guest> {
-        let monitor = match is_monitored && !load.target_args.is_peer() {
-            true => Some(Monitor::connect(&load.target_args, args.metrics.as_deref()).await?),
-            false => None,
+        let monitor = if load.target_args.is_peer() {
+            None
+        } else {
+            Some(Monitor::connect(&load.target_args, args.metrics.as_deref()).await?)
         };
         let values = Values::missing(load).await?;
         let first = match &monitor {
@@ -102,6 +104,7 @@ impl Guest {
             let size = StateSize { values, value_size: load.value_size, held_locks: most_held(&workload) };
             first.check_room(size, workload.sessions)?;
         }
+        let monitor = monitor.filter(|_| is_monitored);
         let unwatched = monitor.as_ref().and(first.why_no_nodes()).map(str::to_owned);
         let guard = Guard { signals: Signals::listen()?, monitor, is_forced: args.force, last: first.clone(), first };
         let mut guest = Guest { bench: None, values, guard };
@@ -161,6 +164,7 @@ impl Guest {
         let watching = async { stop = Some(guard.watch(Some(Instant::now() + length), is_over_quota).await) };
         let mut report = bench.measure_during(workload, None, watching).await?;
         report.stopped = stop.as_ref().map(|stop| anyhow::Error::from(stop).to_string());
+        report.setup = Setup::of(&guard.last);
         Ok(Measured { report, usage: Usage::between(&guard.first, &guard.last), stop })
     }
 

@@ -4,7 +4,7 @@
 //! which also records what the [safety check](crate::verify::checks::online) must know before sending. It ends with one of the
 //! other methods.
 
-use std::{sync::Arc, time::Duration, time::Instant};
+use std::{collections::HashSet, sync::Arc, time::Duration, time::Instant};
 
 use super::{
     Observer, OpSample,
@@ -20,6 +20,9 @@ use crate::{
 
 /// The pause before a failed release is repeated.
 const RETRY: Duration = Duration::from_secs(1);
+/// The number of other sessions that an acquire tries while its session already waits for its lock. It then tries as
+/// many other locks.
+const OTHERS: u32 = 16;
 
 /// A logical client.
 #[derive(Debug)]
@@ -72,6 +75,8 @@ pub(crate) struct LoadState {
     pub(crate) recorder: Recorder,
     /// The time of the last release of each lock, if clients queue for locks.
     released: Vec<Option<At>>,
+    /// The sessions and locks of the acquires that may be waiting in a queue.
+    pub(crate) waiting: HashSet<(u32, u64)>,
     /// The session of the last keep-alive, if keep-alives are the load.
     last_keep_alive: u32,
     pub(crate) observer: Option<Observer>,
@@ -92,6 +97,7 @@ impl LoadState {
             safety: Safety::new(workload.names, workload.sessions),
             holds: HeldLocks::with_capacity(workload.names as usize),
             released: vec![None; queues],
+            waiting: HashSet::new(),
             last_keep_alive: 0,
             observer: None,
             rng: FastRng::new(1),
@@ -126,10 +132,25 @@ impl LoadState {
         if let Some(lock) = self.holds.take_due(now) {
             return self.releasing(lock, false, now);
         }
-        let session = client.session(self.workload.sessions);
-        let name = self.names.draw(&mut client.rng);
+        let (session, name) = self.choose_acquire(client);
         let asked = self.safety.acquiring(session, name, self.at(now));
         NextOp::Acquire { session, name, options: self.workload.acquire_options(&mut client.rng), asked }
+    }
+
+    /// A session's second request for a lock would cancel its first. So the client libraries take another session, and
+    /// hold requests back that exceed their limit for one lock.
+    fn choose_acquire(&mut self, client: &mut Client) -> (u32, u64) {
+        let (mut session, mut name) = (client.session(self.workload.sessions), self.names.draw(&mut client.rng));
+        for attempt in 0..2 * OTHERS {
+            if self.workload.wait.is_zero() || self.waiting.insert((session, name)) {
+                break;
+            }
+            session = client.rng.below(self.workload.sessions.into()) as u32;
+            if attempt >= OTHERS {
+                name = self.names.draw(&mut client.rng);
+            }
+        }
+        (session, name)
     }
 
     /// Records that a release is sent.
@@ -155,11 +176,13 @@ impl LoadState {
         acquired: Acquired,
         times: Times,
     ) {
-        let kind = match acquired {
-            Acquired::Held => Kind::Refused,
-            Acquired::TimedOut => Kind::TimedOut,
-            Acquired::Granted { queued: false, .. } => Kind::Acquire,
-            Acquired::Granted { queued: true, .. } => Kind::QueueWait,
+        self.waiting.remove(&(session, name));
+        let (kind, waited) = match acquired {
+            Acquired::Held => (Kind::Refused, Duration::ZERO),
+            // The answer does not say how much of the time was the cluster's. Its own metrics count none of it either.
+            Acquired::TimedOut => (Kind::TimedOut, times.done.saturating_duration_since(times.sent)),
+            Acquired::Granted { waited, .. } if waited.is_zero() => (Kind::Acquire, waited),
+            Acquired::Granted { waited, .. } => (Kind::QueueWait, waited),
         };
         if let Acquired::Granted { grant, .. } = acquired {
             let now = self.at(times.done);
@@ -180,7 +203,8 @@ impl LoadState {
                 self.holds.renew_at(id, times.sent + half);
             }
         }
-        self.answered(kind, Some(name), times);
+        self.recorder.answered_after(waited, kind, self.shards.index(name), times, true);
+        self.observe(Some(name), Times { due: (times.due + waited).min(times.done), ..times }, true);
     }
 
     /// Records the answer to a release, which says whether the lock was still held.
@@ -266,6 +290,15 @@ impl LoadState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_session_waits_for_a_lock_only_once() {
+        let options = crate::bench::run::tests::options(&["--sessions=4", "--names=50", "--wait=5s"]);
+        let mut state = LoadState::new(ResolvedWorkload::of(&options), Arc::default(), true);
+        let mut client = Client::new(0, 1_000, 1);
+        let chosen: HashSet<_> = (0..80).map(|_| state.choose_acquire(&mut client)).collect();
+        assert_eq!(chosen.len(), 80);
+    }
 
     #[test]
     fn clients_share_sessions_or_have_several_each() {

@@ -5,6 +5,8 @@
 //!    Throughput and the series count the answers within the measurement.
 //! 2. An operation without an answer counts with at least the [`TIMEOUT`], however soon it has failed.
 //! 3. Recording an answer allocates memory at most once a second.
+//! 4. The time that a caller chose to wait for a held lock counts only in [`Kind::WholeWait`]. For all other latencies,
+//!    and for the throughput, the answer counts as that much earlier.
 
 use std::{
     collections::BTreeMap,
@@ -29,9 +31,11 @@ pub(crate) enum Kind {
     Renew,
     Release,
     KeepAlive,
+    /// Each [`Kind::QueueWait`] once more, with its time in the queue.
+    WholeWait,
 }
 
-const KINDS: usize = 8;
+const KINDS: usize = 9;
 /// The longest latency that can be recorded, in microseconds. Longer ones count as this.
 const LONGEST: u64 = 3_600_000_000;
 /// The largest number of kinds of failures. Others are counted together.
@@ -97,7 +101,7 @@ impl Stalls {
             // A refusal proves no change of the state.
             Kind::Read | Kind::Refused => 0,
             Kind::Acquire | Kind::Renew | Kind::Release => 1,
-            Kind::QueueWait | Kind::TimedOut | Kind::KeepAlive => return,
+            Kind::QueueWait | Kind::TimedOut | Kind::KeepAlive | Kind::WholeWait => return,
         };
         let since = self.last_answer[sort].map_or(times.due, |last| last.max(times.due));
         let since = self.failing_since[sort].map_or(since, |failing| failing.min(since));
@@ -174,9 +178,23 @@ impl Recorder {
 
     /// Records an answer. `counts` tells whether the operation is part of the load.
     pub(crate) fn answered(&mut self, kind: Kind, shard: Option<usize>, times: Times, counts: bool) {
-        let latency = micros(times.done.saturating_duration_since(times.due));
+        self.answered_after(Duration::ZERO, kind, shard, times, counts);
+    }
+
+    /// The same for an operation that has `waited` in the queue of a lock (promise 4).
+    pub(crate) fn answered_after(
+        &mut self,
+        waited: Duration,
+        kind: Kind,
+        shard: Option<usize>,
+        times: Times,
+        counts: bool,
+    ) {
+        let served = times.done - waited.min(times.done.saturating_duration_since(times.sent));
+        let latency = micros(served.saturating_duration_since(times.due));
         if counts {
             self.seen += 1;
+            self.answered += u64::from(self.is_due_within(served));
             if self.advance_to(times.done) {
                 if kind == Kind::Read {
                     self.second.reads += 1
@@ -184,7 +202,6 @@ impl Recorder {
                     self.second.writes += 1
                 }
                 self.second.histogram.saturating_record(latency);
-                self.answered += 1;
             }
         }
         if !self.note_progress(kind, shard, times, true) {
@@ -193,9 +210,13 @@ impl Recorder {
         match kind {
             Kind::Refused => self.contended += 1,
             Kind::TimedOut => self.timed_out += 1,
+            Kind::QueueWait => {
+                let since = |start| micros(times.done.saturating_duration_since(start));
+                self.record(Kind::WholeWait, None, since(times.due), Some(since(times.sent)));
+            }
             _ => {}
         }
-        self.record(kind, shard, latency, Some(micros(times.done.saturating_duration_since(times.sent))));
+        self.record(kind, shard, latency, Some(micros(served.saturating_duration_since(times.sent))));
     }
 
     /// Records an operation without an answer (promise 2).
@@ -329,6 +350,18 @@ mod tests {
         let shown: Vec<_> = recorder.series.iter().map(|second| (second.at, second.writes, second.errors)).collect();
         assert_eq!(shown, [(0.0, 1, 0), (1.0, 1, 1)]);
         assert_eq!(recorder.failures, BTreeMap::from([("timeout".to_owned(), 1)]));
+    }
+
+    #[test]
+    fn the_time_in_a_queue_is_neither_latency_nor_a_backlog() {
+        let start = Instant::now();
+        let mut recorder = Recorder::new(0, true);
+        recorder.begin(start, Duration::from_secs(1));
+        recorder.answered_after(Duration::from_secs(3), Kind::QueueWait, None, times(start, 100, 101, 3_102), true);
+        recorder.answered_after(Duration::from_secs(5), Kind::TimedOut, None, times(start, 100, 100, 5_001), true);
+        let ms = |kind: Kind| quantile_ms(&recorder.latency[kind as usize], 1.0).expect("one value").round();
+        assert_eq!((ms(Kind::QueueWait), ms(Kind::TimedOut), recorder.answered), (2.0, 0.0, 2));
+        assert!((ms(Kind::WholeWait) - 3_002.0).abs() < 5.0);
     }
 
     #[test]

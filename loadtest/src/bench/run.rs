@@ -42,9 +42,9 @@ Examples:
 ///
 /// By default this is an open loop: operations begin on a schedule, no matter whether earlier ones have been answered,
 /// and latency counts from the time at which an operation was due. One that fails or is never sent counts as at least
-/// 10 s. With --closed-loop each client sends its next operation when the last one is answered. The answers are checked
-/// for violations: two holders of one lock, a fencing token that does not rise, a lock or session that expires too
-/// early, a stale read.
+/// 10 s, and the --wait for a held lock does not count. With --closed-loop each client sends its next operation when
+/// the last one is answered. The answers are checked for violations: two holders of one lock, a fencing token that does
+/// not rise, a lock or session that expires too early, a stale read.
 ///
 /// Exit status: 0, or 1 if the run failed or was stopped, missed --slo, got no answer, was denied access, or found a
 /// broken guarantee.
@@ -85,7 +85,7 @@ pub(crate) async fn command(RunCommand { slo, start_at, load, guard }: &RunComma
     // The figures come first, because the cleanup can be slow or be interrupted.
     let measured: anyhow::Result<Report> = measured.await;
     let is_complete = measured.as_ref().is_ok_and(|report| report.stopped.is_none());
-    let status = measured.and_then(|report| finish(&report, slo.as_ref(), load.json.as_deref(), load.html.as_deref()));
+    let status = measured.and_then(|report| finish(report, slo.as_ref(), load.json.as_deref(), load.html.as_deref()));
     guest.close(is_complete).await;
     status
 }
@@ -102,11 +102,13 @@ fn time_until(start: Option<SystemTime>) -> anyhow::Result<Duration> {
 
 /// Writes and prints a report, and returns its exit status.
 pub(crate) fn finish(
-    report: &Report,
+    mut report: Report,
     slo: Option<&Slo>,
     json: Option<&Path>,
     html: Option<&Path>,
 ) -> anyhow::Result<ExitCode> {
+    report.slo = slo.map(Slo::to_string).or(report.slo);
+    let report = &report;
     let mut text = table::write(report);
     let mut failures = Vec::from_iter(report.stopped.iter().map(|why| format!("stopped early: {why}")));
     if report.was_denied() {

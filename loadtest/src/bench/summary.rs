@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     bench::workload::{Kind as Load, ResolvedWorkload, Schedule},
+    capacity::setup::Setup,
     drivers::Target,
     proc,
     report::{Buckets, Env, Generator, Latencies, Report, SCHEMA, Shard, ThreadCpu, Workload},
@@ -47,6 +48,8 @@ pub(super) fn report(bench: &Bench, workload: &ResolvedWorkload, recorder: Recor
         run: bench.run.clone(),
         started_ms: usage.started.duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64),
         stopped: None,
+        slo: None,
+        setup: Setup::default(),
         env: Env {
             started_at: humantime::format_rfc3339_seconds(usage.started).to_string(),
             system: about.system.clone(),
@@ -169,7 +172,7 @@ fn parts(name: &str) -> Vec<Kind> {
         "read" => vec![Kind::Read],
         "acquire" => vec![Kind::Acquire],
         "refused" => vec![Kind::Refused],
-        "queue_wait" => vec![Kind::QueueWait],
+        "queue_wait" => vec![Kind::WholeWait],
         "renew" => vec![Kind::Renew],
         "release" => vec![Kind::Release],
         "keep_alive" => vec![Kind::KeepAlive],

@@ -99,6 +99,15 @@ async fn operations_beyond_the_backlog_count_as_dropped() {
 }
 
 #[tokio::test]
+async fn waiting_for_held_locks_is_no_latency() {
+    let load = "--rate 100 --reads 0 --names 1 --hold 700ms --wait 1s --clients 200 --warmup 0 --duration 900ms";
+    let (report, ..) = measure(Fake::slow(1), load).await;
+    let latency = &report.latency_ms;
+    assert!(latency.queue_wait.max > Some(600.0) && latency.all.p90 < latency.queue_wait.p50, "{latency:?}");
+    assert!(report.throughput_ops_per_s > 50.0, "{}", report.throughput_ops_per_s);
+}
+
+#[tokio::test]
 async fn leases_are_renewed_while_locks_are_held() {
     // Each renewal is due half a lease after the last one.
     let load = "--rate 500 --reads 0 --hold 3s --lease 2s --duration 2500ms";

@@ -40,6 +40,10 @@ pub(super) struct Wanted {
 pub(super) struct Estimate {
     pub(super) low: f64,
     pub(super) high: f64,
+    /// `low` without its reserve.
+    pub(super) held: f64,
+    /// The rate that the measured cluster holds with the wanted load and cores, without a reserve.
+    pub(super) held_as_measured: f64,
     /// The part of `low` that is due to the connections and the cores, and so also applies to routers.
     pub(super) for_routers: f64,
     rows: Vec<String>,
@@ -54,30 +58,28 @@ struct Factor {
 impl Estimate {
     pub(super) fn of(measured: &Measurement, wanted: &Wanted) -> Estimate {
         let (low, high, workload) = (measured.low, measured.high, &measured.report.workload);
+        let down = if measured.setup.shape.is_some() { "" } else { " as far as the file shows" };
         let mut rows = vec![
             format!("  {:<14}{:>10}{:>10}", "operations/s", "at least", "at most"),
             format!("  {:<14}{low:>10.0}{high:>10.0}  {}", "measured", measured.why),
             format!(
-                "  {:<36}{}, {} down; {} % reads, {} connections, for {}",
+                "  {:<36}{}, {} down{down}; {} % reads, {} connections, for {}",
                 "", measured.shape, measured.shape.down, workload.reads, workload.connections, measured.slo
             ),
         ];
-        if measured.is_lower_bound {
-            rows.push(format!("  {:<36}the cluster's own limit was not reached, so it may hold more", ""));
-        }
+        rows.extend(measured.lower_bound.iter().map(|why| format!("  {:<36}a lower bound, because {why}", "")));
+        let (then, now) = (measured.shape.busiest(), wanted.shape.busiest());
+        let of_shape =
+            [shards(measured, wanted), nodes(measured, wanted, then, now), replicas(then.hosts, now.hosts_later)];
+        let of_load = [writes(measured, wanted), state(measured, wanted)];
         let shared = [cores(measured, wanted), connections(measured, wanted)];
         let for_routers = shared.iter().flatten().map(|factor| factor.low.min(1.0)).product();
-        let (then, now) = (measured.shape.busiest(), wanted.shape.busiest());
-        let others = [
-            nodes(measured, wanted, then, now),
-            replicas(then.hosts, now.hosts_later),
-            writes(measured, wanted),
-            state(measured, wanted),
-        ];
-        let mut estimate = Estimate { low, high, for_routers, rows };
-        for Factor { low, high, why } in others.into_iter().chain(shared).flatten() {
+        let held_as_measured = of_load.iter().chain(&shared).flatten().fold(measured.held, |held, it| held * it.low);
+        let mut estimate = Estimate { low, high, held: measured.held, held_as_measured, for_routers, rows };
+        for Factor { low, high, why } in of_shape.into_iter().chain(of_load).chain(shared).flatten() {
             estimate.low *= low;
             estimate.high *= high;
+            estimate.held *= low;
             let [low, high] = [low, high].map(|factor| format!("× {factor:.2}"));
             estimate.rows.push(format!("  {:<14}{low:>10}{high:>10}  {why}", "extrapolated"));
         }
@@ -101,6 +103,14 @@ impl fmt::Display for Estimate {
 /// A loss counts in full, and a gain only with this part.
 fn discounted(factor: f64, part: f64) -> f64 {
     factor.min(1.0 + part * (factor - 1.0))
+}
+
+/// A shard runs on one thread, so with fewer shards some of a node's cores may have none.
+fn shards(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
+    let (then, now) = (measured.shape.shards, wanted.shape.shards);
+    let cores = measured.setup.cores_per_node.unwrap_or(f64::INFINITY);
+    let low = (f64::from(now) / f64::from(then).min(cores)).min(1.0);
+    (then != now).then(|| Factor { low, high: 1.0, why: format!("{now} shards, not {then}") })
 }
 
 /// The busiest node's work follows the share of the shards that it leads, and the share that it hosts.
@@ -128,7 +138,10 @@ fn replicas(then: u32, now: u32) -> Option<Factor> {
 
 fn cores(measured: &Measurement, wanted: &Wanted) -> Option<Factor> {
     let cores = wanted.cores?;
-    let had = measured.setup.cores_per_node.unwrap_or(measured.report.env.cores.into());
+    let Some(had) = measured.setup.cores_per_node else {
+        let why = format!("{cores} cores, taken to be what the measured nodes had; the file does not show theirs");
+        return Some(Factor { low: 1.0, high: 1.0, why });
+    };
     if cores < had {
         // The work that does not shrink with the load takes a larger part of a smaller CPU.
         let used = measured.usage.node_cores.unwrap_or(had).min(had);

@@ -19,6 +19,9 @@ use crate::{
 
 /// For how long a node answers with the same sample of its metrics.
 const SAMPLE_LIFETIME: Duration = Duration::from_millis(500);
+/// The operations per second below which the present load says nothing about the share of reads.
+const IDLE: f64 = 10.0;
+const RATE: &str = "operations/s";
 
 /// Show rate, memory and connections against their limits, with one node lost.
 ///
@@ -42,6 +45,9 @@ pub(crate) struct HeadroomArgs {
     /// Operations per second at your peak. [default: the present rate]
     #[arg(long, value_name = "OPS", value_parser = args::any_rate)]
     rate: Option<f64>,
+    /// Percentage of reads at your peak. [default: the present share, or that of the ramp if the cluster is idle]
+    #[arg(long, value_name = "PERCENT", value_parser = args::percent)]
+    reads: Option<f64>,
     /// How long to measure the present rate.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = args::nonzero_duration)]
     duration: Duration,
@@ -59,7 +65,8 @@ struct Row {
 }
 
 pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> {
-    let measured = options.ramp.as_ref().map(|file| Measurement::read(file, &Question::default())).transpose()?;
+    let question = Question { reads: options.reads, ..Question::default() };
+    let measured = options.ramp.as_ref().map(|file| Measurement::read(file, &question)).transpose()?;
     let monitor = Monitor::connect(&options.target_args, options.metrics.as_deref()).await?;
     // A sample from before this command would add earlier requests to the rate, such as the cleanup of a load test.
     tokio::time::sleep(SAMPLE_LIFETIME).await;
@@ -70,14 +77,21 @@ pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> 
     eprintln!("reading the rate for {} s", options.duration.as_secs_f64());
     tokio::time::sleep(options.duration.max(2 * SAMPLE_LIFETIME)).await;
     let now = monitor.read().await;
-    let shape = now.shape.context("the cluster's shape cannot be read without a client certificate: pass --certs")?;
+    let shape = now.shape.filter(|_| monitor.has_client());
+    let shape = shape.context("the cluster's shape cannot be read without a client certificate: pass --certs")?;
     let open = now.processes.iter().filter_map(Process::connections).map(|(open, _)| open).sum::<f64>();
-    let wanted = Wanted { shape: Shape { down: 1, ..shape }, connections: Some(open as u32), ..Wanted::default() };
-    let estimate = measured.map(|measured| Estimate::of(&measured, &wanted));
-    let present = |node: &Process| node.rate(before.same_as(node)?, "shard_requests_total");
-    let used = options.rate.or(now.nodes().map(present).sum());
+    let rate_now =
+        now.nodes().map(|node| node.rate(before.same_as(node)?, "shard_requests_total")).sum::<Option<f64>>();
+    let wanted = Wanted {
+        shape: Shape { down: 1, ..shape },
+        connections: Some(open as u32),
+        reads: options.reads.or(rate_now.and_then(|rate| reads(&before, &now, rate))),
+        ..Wanted::default()
+    };
+    let estimate = measured.as_ref().map(|measured| Estimate::of(measured, &wanted));
+    let used = options.rate.or(rate_now);
     let mut rows = vec![Row {
-        what: "operations/s",
+        what: RATE,
         used: used.context("a node does not report its rate, as before 0.5.0 or after a restart: pass --rate")?,
         limit: estimate.as_ref().map(|estimate| estimate.low),
         why: if estimate.is_some() { "see below" } else { "measure the limit with `ramp`, and pass --ramp" }.to_owned(),
@@ -92,8 +106,17 @@ pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> 
         println!("  {what:<22}{used:>10.0}{:>10}{share:>8}  {why}", or_dash(*limit, 0));
     }
     estimate.iter().for_each(|estimate| print!("\n{estimate}"));
-    let exceeded = rows.iter().filter(|row| row.limit.is_some_and(|limit| row.used > limit));
-    let mut failures = Vec::from_iter(exceeded.map(|row| format!("no headroom for {}", row.what)));
+    let is_lower_bound = measured.is_some_and(|measured| measured.lower_bound.is_some());
+    let failure = |row: &Row| match row.what {
+        RATE if is_lower_bound => {
+            format!(
+                "no headroom for {RATE} is shown, but the measurement is only a lower bound: `plan` says how to go on"
+            )
+        }
+        what => format!("no headroom for {what}"),
+    };
+    let mut failures =
+        Vec::from_iter(rows.iter().filter(|row| row.limit.is_some_and(|max| row.used > max)).map(failure));
     failures.extend((shape.nodes < 3).then(|| "fewer than three nodes do not survive the loss of one".to_owned()));
     // During an outage the rate falls, which would look like headroom.
     let is_leaderless = now.nodes().any(|node| node.get("shards_without_leader") > Some(0.0));
@@ -103,6 +126,23 @@ pub(crate) async fn command(options: &HeadroomArgs) -> anyhow::Result<ExitCode> 
     );
     failures.iter().for_each(|failure| println!("FAILED: {failure}"));
     Ok(ExitCode::from(u8::from(!failures.is_empty())))
+}
+
+/// The percentage of reads in the load between two readings, whose rate is `rate`.
+fn reads(before: &Snapshot, now: &Snapshot, rate: f64) -> Option<f64> {
+    let pairs = || now.processes.iter().filter_map(|it| Some((it, before.same_as(it)?)));
+    let of_kind = |kind: &str| {
+        let label = format!("kind=\"{kind}\"");
+        pairs().map(|(now, before)| now.rate_with(before, "requests_total", &label)).sum::<f64>()
+    };
+    let (reads, writes) = (of_kind("read"), of_kind("acquire") + of_kind("write"));
+    // A request counts by its kind only where it enters. If that is a router that nobody has named, the logs show the writes.
+    let share = if reads + writes >= rate / 2.0 {
+        reads / (reads + writes)
+    } else {
+        1.0 - pairs().filter_map(|(now, before)| now.rate(before, "proposal_commands_entries_sum")).sum::<f64>() / rate
+    };
+    (rate >= IDLE).then(|| (100.0 * share).round().clamp(0.0, 100.0))
 }
 
 /// The rows of the memory and the connections.
@@ -140,6 +180,20 @@ fn others(now: &Snapshot, shape: Shape) -> Vec<Row> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_share_of_reads_comes_from_the_gateways_or_else_from_the_logs() {
+        let began = std::time::Instant::now();
+        let after = |seconds: u32| {
+            let count =
+                |kind, rate| format!("requests_total{{kind=\"{kind}\",outcome=\"served\"}} {}\n", rate * seconds);
+            let counts =
+                [count("read", 10), count("acquire", 50), count("write", 40), count("keep_alive", 99)].concat();
+            let text = format!("{counts}proposal_commands_entries_sum {}", 300 * seconds);
+            Snapshot::of(began + Duration::from_secs(seconds.into()), &[("a", &text)])
+        };
+        assert_eq!([100.0, 1_000.0, 1.0].map(|rate| reads(&after(1), &after(3), rate)), [Some(10.0), Some(70.0), None]);
+    }
 
     #[test]
     fn the_survivors_take_over_replicas_and_connections() {

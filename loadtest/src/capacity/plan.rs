@@ -2,12 +2,15 @@
 //!
 //! # Promises
 //! 1. The planned cluster has room for its state and its connections, and the low end of its [`Estimate`] holds the
-//!    rate, all with one node lost.
-//! 2. Placement, budgets and limits are computed by the product's own code.
+//!    rate, all with one node lost. Where only the reserve is missing, the plan says so.
+//! 2. A load that the measured cluster has held needs at most twice that cluster.
+//! 3. A measurement that has not reached the cluster's limit denies nothing. The plan says how to measure the rest.
+//! 4. Placement, budgets and limits are computed by the product's own code.
 
 mod choose;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -18,7 +21,7 @@ use super::{
     estimate::{Estimate, Wanted},
     layout::Shape,
     measurement::{Measurement, Question},
-    ramp::{Climb, search::Search, text},
+    ramp::{self, Climb, search::Search},
     state::{MIB, StateSize},
     trial::Trial,
 };
@@ -27,12 +30,16 @@ use crate::{
     bench::{guest::GuardArgs, run::RunArgs, workload::Schedule},
     cluster::{Delays, Local},
     drivers::{ConnectionCount, Protocol},
+    proc,
     report::files,
 };
 
 /// The length of each step of `--check`, and the precision of its search.
 const STEP: Duration = Duration::from_secs(4);
 const PRECISION: f64 = 0.1;
+/// The defaults of `--zones` and `--nodes-max`.
+const ZONES: u32 = 3;
+const NODES_MAX: u32 = 15;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -50,11 +57,12 @@ Examples:
 ///
 /// --round-trip and --fsync are added to the measured delays. `wardlock doctor` shows those of a running cluster.
 ///
-/// Exit status: 0, 1 if no cluster within --nodes-max suffices or the check fails, or 2 if the file cannot be used.
+/// Exit status: 0, 1 if no cluster within --nodes-max suffices, the measurement is too low a bound to name one, or the
+/// check fails, or 2 if the file cannot be used.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlanArgs {
-    /// File from `ramp --json`. One from `run`, `merge` or `sweep` gives a more cautious plan.
+    /// File from `ramp`, `merge`, `run` or `sweep`, with --json.
     #[arg(long, alias = "sweep", value_name = "FILE")]
     ramp: PathBuf,
     /// Operations per second: 100000, 100K, 1.5M.
@@ -81,12 +89,13 @@ pub(crate) struct PlanArgs {
     /// Memory of each node, in megabytes. [default: as much as it needs]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     memory_per_node: Option<u32>,
-    /// Number of zones over which the nodes are spread; 0 if any node may hold any replica.
-    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(..=9))]
-    zones: u32,
-    /// Largest number of nodes to consider.
-    #[arg(long, value_name = "COUNT", default_value_t = 15, value_parser = clap::value_parser!(u32).range(3..=1000))]
-    nodes_max: u32,
+    /// Number of zones over which the nodes are spread; 0 if any node may hold any replica. [default: as measured, or 3
+    /// for three nodes without zones]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(..=9))]
+    zones: Option<u32>,
+    /// Largest number of nodes to consider. [default: 15, or twice the measured nodes if that is more]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(3..=1000))]
+    nodes_max: Option<u32>,
     #[command(flatten)]
     size: StateSize,
     /// Show the estimate beside the rates that other clusters have reached in these files.
@@ -97,6 +106,23 @@ pub(crate) struct PlanArgs {
     check: bool,
     #[command(flatten, next_help_heading = "Cluster")]
     local: Local,
+}
+
+impl PlanArgs {
+    fn demand(&self, measured: &Measurement) -> Demand {
+        let PlanArgs { rate, reads, connections, size, .. } = *self;
+        // Three nodes are laid out alike with zones and without, so they do not show whether more would have zones.
+        let shown = measured.setup.shape.filter(|shape| shape.zones > 0 || shape.nodes > 3);
+        let zones = self.zones.or(shown.map(|shape| shape.zones)).unwrap_or(ZONES);
+        let shape = Shape { down: 1, zones, ..Shape::default() };
+        Demand {
+            rate,
+            wanted: Wanted { shape, cores: self.cores_per_node, connections, reads, size },
+            sessions: self.sessions.unwrap_or(measured.report.workload.sessions.max(connections.unwrap_or(0))),
+            memory: self.memory_per_node.map(|mb| u64::from(mb) * 1_000_000),
+            nodes_max: self.nodes_max.unwrap_or(NODES_MAX.max(2 * measured.shape.nodes)),
+        }
+    }
 }
 
 pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
@@ -113,17 +139,9 @@ pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
         protocol: options.protocol,
     };
     let measured = Measurement::read(&options.ramp, &question)?;
-    let PlanArgs { rate, reads, connections, size, nodes_max, zones, .. } = *options;
-    let shape = Shape { down: 1, zones, ..Shape::default() };
-    let demand = Demand {
-        rate,
-        wanted: Wanted { shape, cores: options.cores_per_node, connections, reads, size },
-        sessions: options.sessions.unwrap_or(measured.report.workload.sessions.max(connections.unwrap_or(0))),
-        memory: options.memory_per_node.map(|mb| u64::from(mb) * 1_000_000),
-        nodes_max,
-    };
+    let demand = options.demand(&measured);
     let plan = Plan::smallest(&measured, &demand)?;
-    print!("{}", plan.text(&measured, &demand));
+    print!("{}", text::write(&plan, &measured, &demand));
     if question.delay_ms > 0.0 {
         println!(
             "\nExtrapolated: only runs count that left {} ms of the objective to the further delays.",
@@ -142,8 +160,8 @@ pub(crate) async fn command(options: &PlanArgs) -> anyhow::Result<ExitCode> {
             report.throughput_ops_per_s
         );
     }
-    if plan.shortage.is_some() || !options.check {
-        return Ok(ExitCode::from(u8::from(plan.shortage.is_some())));
+    if !plan.names_a_cluster() || !options.check {
+        return Ok(ExitCode::from(u8::from(!plan.names_a_cluster())));
     }
     check(&options.local, &measured, &demand, &plan).await.or_else(|error| {
         eprintln!("wardlock-loadtest: {error:#}");
@@ -179,13 +197,15 @@ async fn check(local: &Local, measured: &Measurement, demand: &Demand, plan: &Pl
     println!("\nchecking {} with one node killed", plan.shape);
     let local = Local { delays, ..local.clone() };
     let memory_mib = Some((plan.memory as f64 / MIB) as u32);
-    let trial = Trial::start(&local, plan.shape, plan.cores, memory_mib, &mut load.target_args).await?;
+    // Nodes that had all cores of this machine get no quota.
+    let cores = plan.cores.filter(|cores| wanted.cores.is_some() || *cores != f64::from(proc::env().cores));
+    let trial = Trial::start(&local, plan.shape, cores, memory_mib, &mut load.target_args).await?;
     let search = Search { first: demand.rate, most: 1e7, precision: PRECISION };
     let climb = Climb { load: &load, guard: &GuardArgs::default(), slo: &measured.slo, search, soak: Duration::ZERO };
     let ramp = climb.run(Some(trial)).await?;
     let ratio = ramp.found_ops_per_s.unwrap_or_default() / demand.rate;
     let has_held = ratio >= 1.0 && ramp.stopped.is_none();
     let verdict = if has_held { "the plan holds" } else { "FAILED" };
-    println!("{}{verdict}: the cluster carries {ratio:.2} times the planned rate", text::verdict(&ramp));
+    println!("{}{verdict}: the cluster carries {ratio:.2} times the planned rate", ramp::text::verdict(&ramp));
     Ok(ExitCode::from(u8::from(!has_held)))
 }

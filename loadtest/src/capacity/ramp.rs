@@ -25,7 +25,7 @@ use self::{
     judge::{Verdict, judge},
     search::{Next, Search, Tried},
 };
-use super::{layout::Shape, trial::Trial};
+use super::{layout::Shape, setup::Setup, trial::Trial};
 use crate::{
     args,
     bench::{
@@ -151,17 +151,6 @@ pub(crate) struct Ramp {
     pub(super) stopped: Option<String>,
 }
 
-/// The cluster that was measured, as far as it is known.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Setup {
-    pub(super) shape: Option<Shape>,
-    pub(super) cores_per_node: Option<f64>,
-    /// The number of routers whose metrics were read.
-    pub(super) routers: u32,
-    /// The emulated delays.
-    pub(super) delays: Delays,
-}
-
 /// A measured rate.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Step {
@@ -213,8 +202,7 @@ pub(crate) async fn command(options: &RampArgs) -> anyhow::Result<ExitCode> {
         run::write(file, &page::ramp::html(&ramp))?;
     }
     print!("{}", text::verdict(&ramp));
-    let has_held = ramp.soak.as_ref().is_none_or(|soak| soak.verdict.met);
-    Ok(ExitCode::from(u8::from(ramp.found_ops_per_s.is_none() || !has_held || ramp.stopped.is_some())))
+    Ok(ExitCode::from(u8::from(ramp.found_ops_per_s.is_none() || ramp.failure().is_some())))
 }
 
 /// The settings of a ramp.
@@ -235,10 +223,7 @@ impl Climb<'_> {
             let stopped = self.climb(&mut guest, &mut trial, &mut ramp).await.err();
             ramp.stopped = stopped.map(|error| format!("{error:#}"));
             ramp.conclude(self);
-            let snapshot = guest.snapshot();
-            ramp.setup.shape = snapshot.shape;
-            ramp.setup.cores_per_node = snapshot.nodes().filter_map(|node| node.get("cpu_cores")).reduce(f64::min);
-            ramp.setup.routers = (snapshot.processes.len() - snapshot.nodes().count()) as u32;
+            ramp.setup = Setup::of(guest.snapshot());
             if trial.is_none() {
                 guest.close(ramp.stopped.is_none()).await;
             }
@@ -277,8 +262,11 @@ impl Climb<'_> {
         rate: f64,
         duration: Duration,
     ) -> anyhow::Result<(Step, Option<anyhow::Error>)> {
-        // By Little's law, twice as many as are busy if every operation takes as long as the objective allows.
-        let needed = (2.0 * rate * self.objective_ms() / 1e3).min(CLIENTS_MAX) as u32;
+        // By Little's law, twice as many as are busy if every operation takes as long as the objective allows, and as
+        // many as wait if no write gets its lock.
+        let ResolvedWorkload { reads, wait, .. } = *guest.workload();
+        let busy_s = 2.0 * self.objective_ms() / 1e3 + (1.0 - reads / 100.0) * wait.as_secs_f64();
+        let needed = (rate * busy_s).min(CLIENTS_MAX) as u32;
         let clients = self.load.clients.unwrap_or(guest.workload().clients.max(needed));
         let workload = ResolvedWorkload { rate: Some(rate), clients, duration, ..guest.workload().clone() };
         let Measured { report, usage, stop } = guest.measure(workload).await?;
@@ -333,6 +321,18 @@ impl Ramp {
     /// The report that stands for the ramp: that of its highest rate, or its last one if no rate met the objective.
     pub(crate) fn result(&self) -> Option<&Report> {
         self.best().or(self.steps.last()).map(|step| &step.report)
+    }
+
+    /// Whether the cluster's own limit was not reached.
+    pub(crate) fn is_lower_bound(&self) -> bool {
+        self.limit != Limit::Objective
+    }
+
+    /// Why the rate that was found cannot be relied on.
+    pub(crate) fn failure(&self) -> Option<&'static str> {
+        let has_failed_soak = self.soak.as_ref().is_some_and(|soak| !soak.verdict.met);
+        let stopped = self.stopped.as_ref().map(|_| "the ramp was stopped early");
+        stopped.or(has_failed_soak.then_some("the final run at a lower rate missed the objective"))
     }
 
     /// Finds what kept the rate from being higher, by the last step at the lowest rate that failed.
@@ -392,6 +392,18 @@ mod tests {
             let (text, page) = (text::verdict(&ramp), page::ramp::html(&ramp));
             assert!(said.iter().all(|part| text.contains(part) && page.contains(part.trim())), "{text}");
             assert!(page.contains("objective: 10.0 ms"));
+        }
+    }
+
+    #[test]
+    fn a_ramp_whose_final_run_failed_announces_no_rate_as_met() {
+        let mut soaked = concluded(&[(1e3, true, false), (2e3, false, false), (700.0, false, false)]);
+        soaked.soak = soaked.steps.pop();
+        let stopped = Ramp { stopped: Some("guarantees were broken".to_owned()), ..concluded(&[(1e3, true, false)]) };
+        for ramp in [soaked, stopped] {
+            let (text, page) = (text::verdict(&ramp), page::ramp::html(&ramp));
+            assert!(text.starts_with("\nFAILED") && page.contains("<h1>Failed"), "{text}");
+            assert!(!text.contains("/s meet") && !page.contains("/s meet"), "{text}");
         }
     }
 

@@ -7,7 +7,8 @@
 //! # Promises
 //! 1. There are never more connections than requested. A request without a free one waits.
 //! 2. A request takes the connection that has been free longest. So all of them take part, even in a light load.
-//! 3. A connection is replaced after a request that failed or was dropped, and once the server has closed it.
+//! 3. A connection is replaced after a request that failed or was dropped, and once the server has closed it. Its
+//!    successor may go to [another server](super::failover).
 
 use std::{
     collections::VecDeque,
@@ -25,6 +26,7 @@ use tokio_util::either::Either;
 
 use super::{
     Failure,
+    failover::{Route, Servers},
     server::{Server, Stream},
 };
 
@@ -37,7 +39,7 @@ pub(super) const OPENING: usize = 256;
 
 /// The connections to some servers.
 pub(crate) struct Connections {
-    servers: Vec<Server>,
+    servers: Servers,
     count: u32,
     /// One permit for each free slot.
     permits: Semaphore,
@@ -54,9 +56,10 @@ pub(super) struct Parsed<T> {
 /// The place of one connection.
 #[derive(Default)]
 struct Slot {
-    /// The index of its server.
-    server: usize,
-    stream: Option<Stream>,
+    number: usize,
+    stream: Option<(Route, Stream)>,
+    /// The route of a request that has no good answer yet.
+    pending: Option<Route>,
     /// The request, then its answer.
     buffer: Vec<u8>,
 }
@@ -66,6 +69,9 @@ struct Taken<'a>(&'a Connections, Slot);
 
 impl Drop for Taken<'_> {
     fn drop(&mut self) {
+        if let Some(route) = self.1.pending.take() {
+            self.0.servers.failed(route);
+        }
         self.0.free().push_back(std::mem::take(&mut self.1));
     }
 }
@@ -73,7 +79,8 @@ impl Drop for Taken<'_> {
 impl Connections {
     /// Opens `count` connections in all to `servers`, when they are needed.
     pub(crate) fn new(servers: Vec<Server>, count: u32) -> Connections {
-        let slots = (0..servers.len()).cycle().take(count as usize).map(|server| Slot { server, ..Slot::default() });
+        let slots = (0..count as usize).map(|number| Slot { number, ..Slot::default() });
+        let servers = Servers::new(servers);
         Connections { free: Mutex::new(slots.collect()), servers, count, permits: Semaphore::new(count as usize) }
     }
 
@@ -92,26 +99,28 @@ impl Connections {
     /// Waits for a free connection, sends a request, and returns its answer.
     ///
     /// `write` gets the server and appends the request. `parse` gets all bytes that have arrived and whether
-    /// the server has closed the connection, and returns `None` while the answer is incomplete.
+    /// the server has closed the connection, and returns `None` while the answer is incomplete. `should_leave` tells by
+    /// the answer whether another server may do better.
     pub(super) async fn exchange<T>(
         &self,
         timeout: Duration,
         write: impl FnOnce(&Server, &mut Vec<u8>),
         parse: impl Fn(&[u8], bool) -> Result<Option<Parsed<T>>, Failure>,
+        should_leave: impl FnOnce(&T) -> bool,
     ) -> Result<T, Failure> {
         let exchange = async {
             let _permit = self.permits.acquire().await.map_err(|_| Failure::new("closing"))?;
             let mut taken = Taken(self, self.free().pop_front().expect("each permit has a slot"));
-            let Slot { server, stream: kept, buffer } = &mut taken.1;
-            let server = &self.servers[*server];
-            let mut stream = match kept.take().filter(is_silent) {
-                Some(stream) => stream,
+            let Slot { number, stream: kept, pending, buffer } = &mut taken.1;
+            let (route, mut stream) = match kept.take().filter(|(_, stream)| is_silent(stream)) {
+                Some(kept) => kept,
                 // This is rare and needs much space, which every request would otherwise reserve.
-                None => Box::pin(server.connect()).await?,
+                None => Box::pin(self.servers.connect(*number, open)).await?,
             };
+            *pending = Some(route);
             let lost = |_| Failure::new("connection lost");
             buffer.clear();
-            write(server, buffer);
+            write(self.servers.of(route), buffer);
             stream.write_all(buffer).await.map_err(lost)?;
             stream.flush().await.map_err(lost)?;
             buffer.clear();
@@ -123,7 +132,9 @@ impl Connections {
                 }
                 match parse(buffer, closed)? {
                     Some(Parsed { answer, is_reusable }) => {
-                        *kept = is_reusable.then_some(stream);
+                        if !(should_leave(&answer) && self.servers.may_leave(route)) {
+                            (*kept, *pending) = (is_reusable.then_some((route, stream)), None);
+                        }
                         return Ok(answer);
                     }
                     None if buffer.is_empty() => return Err(Failure::new("connection lost")),
@@ -138,6 +149,10 @@ impl Connections {
     fn free(&self) -> MutexGuard<'_, VecDeque<Slot>> {
         self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn open(server: Server) -> Result<Stream, Failure> {
+    server.connect().await
 }
 
 /// Whether a free connection is still open. The check needs no system call unless something has arrived.
@@ -180,7 +195,7 @@ mod tests {
 
     async fn send(connections: &Connections, byte: u8, timeout: Duration) -> Result<u8, Failure> {
         let parse = |bytes: &[u8], _| Ok(bytes.first().map(|answer| Parsed { answer: *answer, is_reusable: true }));
-        connections.exchange(timeout, |_, buffer| buffer.push(byte), parse).await
+        connections.exchange(timeout, |_, buffer| buffer.push(byte), parse, |_| false).await
     }
 
     #[tokio::test]

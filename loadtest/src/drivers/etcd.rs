@@ -24,7 +24,7 @@ mod link;
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -199,10 +199,11 @@ impl Ticket {
         }
         let grant = self.grant(revision);
         if wait.is_zero() || created(done.responses.get(1)) == Some(revision) {
-            return Ok(Acquired::Granted { grant, queued: false });
+            return Ok(Acquired::Granted { grant, waited: Duration::ZERO });
         }
+        let queued = Instant::now();
         match tokio::time::timeout(wait, self.queue(link, revision)).await {
-            Ok(come) => come.map(|()| Acquired::Granted { grant, queued: true }),
+            Ok(come) => come.map(|()| Acquired::Granted { grant, waited: queued.elapsed() }),
             Err(_) => Ok(Acquired::TimedOut),
         }
     }

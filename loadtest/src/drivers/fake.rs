@@ -100,19 +100,19 @@ impl Fake {
 
     pub(crate) async fn acquire(&self, _session: u32, name: u64, options: AcquireOptions) -> Result<Acquired, Failure> {
         self.work().await;
-        let (deadline, mut queued) = (Instant::now() + options.wait, false);
+        let (began, mut waited) = (Instant::now(), Duration::ZERO);
         loop {
             let freed = self.freed.notified();
             if let Some(grant) = self.state().grant(self.bug, name, options) {
-                return Ok(Acquired::Granted { grant, queued });
+                return Ok(Acquired::Granted { grant, waited });
             }
             if options.wait.is_zero() {
                 return Ok(Acquired::Held);
             }
-            queued = true;
-            if tokio::time::timeout_at(deadline.into(), freed).await.is_err() {
+            if tokio::time::timeout_at((began + options.wait).into(), freed).await.is_err() {
                 return Ok(Acquired::TimedOut);
             }
+            waited = began.elapsed();
         }
     }
 

@@ -1,7 +1,6 @@
 //! Wardlock over native QUIC, with the low-level calls of the client library.
 //!
-//! Each connection is a client with its own UDP socket, and so a connection to every node. A session always uses the
-//! same one.
+//! Each connection is a client with its own UDP socket, and so a connection to every node.
 
 use std::{
     collections::BTreeMap,
@@ -9,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use wardlock_client::{Client, Error};
 use wardlock_placement::{Routes, ShardMap, hash_name};
 use wardlock_protocol::{
@@ -26,6 +26,8 @@ use crate::proc;
 
 /// How long a node may take to return its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of clients that connect at once.
+const CONNECTING: usize = 32;
 
 /// A cluster under load.
 pub(crate) struct Quic {
@@ -46,10 +48,9 @@ struct Shards {
 impl Quic {
     /// Connects to the nodes in `args`, or to those of its gateway.
     pub(crate) async fn connect(args: &TargetArgs, population: Population, keys: Keys) -> anyhow::Result<Quic> {
-        let mut clients = Vec::new();
-        for _ in 0..args.connections_or(population.clients, 1) {
-            clients.push(args.client().await?);
-        }
+        // Each client may have to wait for a gateway that is silent.
+        let connecting = stream::iter(0..args.connections_or(population.clients, 1)).map(|_| args.client());
+        let clients = connecting.buffered(CONNECTING).try_collect().await?;
         let target = Quic { clients, sessions: SessionTable::new(population.sessions), keys, shards: Mutex::default() };
         target.learn_leaders().await;
         Ok(target)
@@ -92,9 +93,8 @@ impl Quic {
         match client.shards().write(Command::Acquire(acquire()), TIMEOUT.saturating_add(options.wait)).await {
             Ok(Outcome::Granted(grant)) => {
                 let LockId { session, token, .. } = grant.lock_id;
-                // The waiting time is in whole milliseconds.
-                let queued = grant.waited > Millis(0);
-                Ok(Acquired::Granted { grant: Grant { token: token.0, id: session.0 }, queued })
+                let waited = Duration::from_millis(grant.waited.0);
+                Ok(Acquired::Granted { grant: Grant { token: token.0, id: session.0 }, waited })
             }
             // The other holder may be another client of the same session.
             Ok(Outcome::Held(_) | Outcome::AlreadyHeld(_)) => Ok(Acquired::Held),
@@ -182,7 +182,7 @@ impl Quic {
     }
 
     fn of_session(&self, session: u32) -> &Client {
-        &self.clients[session as usize % self.clients.len()]
+        &self.clients[self.sessions.connection(session, self.clients.len())]
     }
 }
 

@@ -153,8 +153,9 @@ impl Redis {
         let random: u64 = rand::random();
         let mut call = self.take.prepare_invoke();
         call.key(key(name)).key(TOKENS).arg(random).arg(ttl_ms);
-        let deadline = Instant::now() + options.wait;
-        let mut queued = false;
+        let began = Instant::now();
+        let deadline = began + options.wait;
+        let mut waited = Duration::ZERO;
         loop {
             match self.invoke::<u64>(session, &call).await {
                 Ok(0) if options.wait.is_zero() => return Ok(Acquired::Held),
@@ -163,19 +164,19 @@ impl Redis {
                     if options.lease.is_none() {
                         self.held(session)?.insert(name, random);
                     }
-                    return Ok(Acquired::Granted { grant: Grant { token, id: random.into() }, queued });
+                    return Ok(Acquired::Granted { grant: Grant { token, id: random.into() }, waited });
                 }
                 Err(failure) => {
                     self.withdraw(session, name, random);
                     return Err(failure);
                 }
             }
-            queued = true;
             let pause = POLL.mul_f64(1.0 + rand::random::<f64>());
             if Instant::now() + pause > deadline {
                 return Ok(Acquired::TimedOut);
             }
             tokio::time::sleep(pause).await;
+            waited = began.elapsed();
         }
     }
 

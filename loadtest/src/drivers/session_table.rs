@@ -5,14 +5,21 @@
 //! 2. `low` never exceeds the number of an unanswered request: a shard forgets answers below `low`, and refuses such
 //!    requests.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{
+    Mutex, PoisonError,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use wardlock_protocol::{RequestId, SessionId};
 
 use super::Failure;
 
 /// All sessions of a target by number. Each mutex is held only briefly and never across an await.
-pub(crate) struct SessionTable(Box<[Mutex<SessionEntry>]>);
+pub(crate) struct SessionTable {
+    entries: Box<[Mutex<SessionEntry>]>,
+    /// Counts the calls that take turns on the connections.
+    turn: AtomicUsize,
+}
 
 #[derive(Default)]
 struct SessionEntry {
@@ -47,7 +54,14 @@ impl SessionEntry {
 impl SessionTable {
     /// Creates a table for `count` closed sessions.
     pub(crate) fn new(count: u32) -> SessionTable {
-        SessionTable((0..count).map(|_| Mutex::default()).collect())
+        SessionTable { entries: (0..count).map(|_| Mutex::default()).collect(), turn: AtomicUsize::new(0) }
+    }
+
+    /// Chooses one of `count` connections for a call. A session stays on one, as it does in the process that owns it. With
+    /// fewer sessions than connections, the calls take turns instead, so that all connections carry load.
+    pub(crate) fn connection(&self, session: u32, count: usize) -> usize {
+        let is_enough = self.entries.len() >= count;
+        (if is_enough { session as usize } else { self.turn.fetch_add(1, Ordering::Relaxed) }) % count
     }
 
     /// Opens session number `session` with this id.
@@ -71,7 +85,7 @@ impl SessionTable {
     }
 
     fn with<T>(&self, session: u32, act: impl FnOnce(&mut SessionEntry) -> T) -> Result<T, Failure> {
-        let entry = self.0.get(session as usize).ok_or_else(|| Failure::new("session out of range"))?;
+        let entry = self.entries.get(session as usize).ok_or_else(|| Failure::new("session out of range"))?;
         Ok(act(&mut entry.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 }
@@ -128,6 +142,13 @@ mod tests {
         drop(second);
         assert_eq!(native(&sessions.begin(0).expect("open")), (4, 4));
         assert!(sessions.begin(1).is_err(), "out of range");
+    }
+
+    #[test]
+    fn all_connections_carry_load_even_with_few_sessions() {
+        let sessions = SessionTable::new(2);
+        assert_eq!([1, 1, 0].map(|session| sessions.connection(session, 2)), [1, 1, 0]);
+        assert_eq!([1, 1, 0].map(|session| sessions.connection(session, 3)), [0, 1, 2]);
     }
 
     #[test]

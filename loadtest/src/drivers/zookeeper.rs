@@ -31,7 +31,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::Context;
@@ -265,7 +265,7 @@ async fn try_once(connection: &Connection, creator: Creator, name: u64) -> Resul
     match answer.error {
         wire::OK => {
             let created = wire::created(answer.body).map(|(_, transaction)| transaction);
-            Ok(Acquired::Granted { grant: grant(creator, token(created)?), queued: false })
+            Ok(Acquired::Granted { grant: grant(creator, token(created)?), waited: Duration::ZERO })
         }
         wire::NODE_EXISTS => Ok(Acquired::Held),
         error => Err(failure(error)),
@@ -274,8 +274,12 @@ async fn try_once(connection: &Connection, creator: Creator, name: u64) -> Resul
 
 async fn queue(connection: &Connection, creator: Creator, name: u64, wait: Duration) -> Result<Acquired, Failure> {
     let token = enqueue(connection, creator, name).await?;
+    let enqueued = Instant::now();
     match timeout(wait, first(connection, name, token)).await {
-        Ok(queued) => Ok(Acquired::Granted { grant: grant(creator, token), queued: queued? }),
+        Ok(queued) => {
+            let waited = if queued? { enqueued.elapsed() } else { Duration::ZERO };
+            Ok(Acquired::Granted { grant: grant(creator, token), waited })
+        }
         Err(_) => {
             connection.ask(Some(creator.session), wire::DELETE, wire::delete(&ticket(name, token))).await?;
             Ok(Acquired::TimedOut)

@@ -52,7 +52,15 @@ pub(crate) struct CompareArgs {
 }
 
 pub(crate) fn command(options: &CompareArgs) -> anyhow::Result<ExitCode> {
-    let read = |paths: &[PathBuf]| files::all(paths).map(rounds);
+    let read = |paths: &[PathBuf]| {
+        let files = files::all(paths)?;
+        for (path, saved) in paths.iter().zip(&files) {
+            if let Some(why) = saved.ramp.as_ref().and_then(|ramp| ramp.failure()) {
+                println!("warning: the highest rate of {} cannot be relied on: {why}", path.display());
+            }
+        }
+        anyhow::Ok(rounds(files))
+    };
     let (a, b) = match read(&options.a).and_then(|a| Ok((a, read(&options.b)?))) {
         Ok(sides) => sides,
         Err(error) => {

@@ -55,7 +55,7 @@ pub(crate) fn command(options: &MergeArgs) -> anyhow::Result<ExitCode> {
         );
     }
     eprintln!("merged {found} reports");
-    finish(&merge(&reports), options.slo.as_ref(), options.json.as_deref(), options.html.as_deref())
+    finish(merge(&reports), options.slo.as_ref(), options.json.as_deref(), options.html.as_deref())
 }
 
 /// The start and the end of a measurement, in seconds. Reports before 0.5.0 have their end, to the second.
@@ -75,7 +75,7 @@ pub(super) fn is_concurrent(a: &Report, b: &Report) -> bool {
 }
 
 /// Adds up at least one report. The servers' figures are the first one's, because all have seen the same servers.
-pub(super) fn merge(reports: &[Report]) -> Report {
+pub(crate) fn merge(reports: &[Report]) -> Report {
     let count = |of: fn(&Report) -> u64| reports.iter().map(of).fold(0, u64::saturating_add);
     let size = |of: fn(&Report) -> u32| reports.iter().map(of).fold(0, u32::saturating_add);
     let sum = |of: fn(&Report) -> Option<f64>| reports.iter().map(of).sum::<Option<f64>>();
@@ -83,6 +83,7 @@ pub(super) fn merge(reports: &[Report]) -> Report {
     let mut all = reports[0].clone();
     all.run = Vec::from_iter(reports.iter().map(|report| report.run.as_str())).join("+");
     all.stopped = reports.iter().find_map(|report| report.stopped.clone());
+    all.setup = reports.iter().fold(all.setup, |setup, report| setup.with(report.setup));
     all.seconds = max(|it| Some(it.seconds)).unwrap_or_default();
     all.throughput_ops_per_s = sum(|it| Some(it.throughput_ops_per_s * it.seconds)).unwrap_or_default() / all.seconds;
     all.offered_ops_per_s = sum(|it| Some(it.offered_ops_per_s? * it.seconds)).map(|due| due / all.seconds);

@@ -60,6 +60,9 @@ fn try_write(to: &mut String, report: &Report) -> std::fmt::Result {
     if open {
         writeln!(to, "  latency counts from when an operation was due, service from when it was sent")?;
     }
+    if latency.queue_wait.count + report.timed_out > 0 {
+        writeln!(to, "  the time that a caller waited for a held lock does not count in \"all\" and \"write\"")?;
+    }
     if report.errors > 0 {
         writeln!(to, "  an operation without an answer counts as at least 10 s")?;
     }

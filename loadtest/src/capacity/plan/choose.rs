@@ -1,6 +1,4 @@
-//! Chooses the smallest cluster for a demand, and describes it.
-
-use std::fmt::Write;
+//! Chooses the smallest cluster for a demand.
 
 use anyhow::ensure;
 use wardlock_node::internal::{default_budget, gateway_in_node, gateway_in_router};
@@ -13,7 +11,6 @@ use crate::{
         estimate::{Estimate, Wanted},
         layout::Shape,
         measurement::Measurement,
-        state::MIB,
     },
     drivers::Protocol,
 };
@@ -23,9 +20,11 @@ const FILL: f64 = 0.8;
 /// The part of a node's budget that the state may take. History needs the rest, and a fuller node gets no replicas.
 const BUDGET_FILL: f64 = 0.5;
 /// The least memory of a node or a router, and the steps in which a node's grows.
-const MEMORY_MIN: u64 = 512 << 20;
+pub(super) const MEMORY_MIN: u64 = 512 << 20;
 const MEMORY_STEP: u64 = 256 << 20;
 const MEMORY_MAX: u64 = 1 << 40;
+/// Half an operation per second, by which a printed rate can exceed the real one.
+const ROUNDING: f64 = 0.5;
 
 /// A load, and the limits of the cluster for it.
 #[derive(Clone, Copy)]
@@ -39,21 +38,45 @@ pub(super) struct Demand {
     pub(super) nodes_max: u32,
 }
 
+impl Demand {
+    pub(super) fn connections(&self, measured: &Measurement) -> u32 {
+        self.wanted.connections.unwrap_or(measured.report.workload.connections)
+    }
+
+    fn is_within(&self, rate: f64) -> bool {
+        self.rate <= rate + ROUNDING
+    }
+}
+
+/// What a measurement shows about a cluster and a demand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The cluster holds the load, with a reserve.
+    Holds,
+    /// The same, but it is larger than the measured cluster, whose limit is unknown.
+    AtMost,
+    /// The measured cluster has held the load, and this one holds it too. A reserve is not shown.
+    WithoutReserve,
+    /// The measurement is a lower bound, and too far below the load to name a cluster.
+    Unmeasured,
+    /// The cluster has too little `memory` or `capacity`.
+    Lacks(&'static str),
+}
+
 /// A cluster, and how it fares with one node lost.
 pub(super) struct Plan {
     pub(super) shape: Shape,
     pub(super) cores: Option<f64>,
     /// The bytes of each node, and those of the state on the fullest one.
     pub(super) memory: u64,
-    state: f64,
+    pub(super) state: f64,
     pub(super) routers: u32,
     pub(super) estimate: Estimate,
-    /// `memory` or `capacity`, if the cluster has too little of it for the demand.
-    pub(super) shortage: Option<&'static str>,
+    pub(super) verdict: Verdict,
 }
 
 impl Plan {
-    /// The cluster with the fewest nodes that suffices, or else the best one that is allowed.
+    /// The cluster with the fewest nodes that suffices, or else the one that comes closest.
     pub(super) fn smallest(measured: &Measurement, demand: &Demand) -> anyhow::Result<Plan> {
         let least = (demand.wanted.size.full_shards() / FILL).ceil() as u32;
         ensure!(least as usize <= SHARDS, "the values need {least} shards, and a cluster has at most {SHARDS}");
@@ -64,129 +87,112 @@ impl Plan {
         );
         let is_enough = demand.memory.is_none_or(|bytes| bytes >= 512_000_000);
         ensure!(is_enough, "a node needs at least 512 MB of memory");
-        let better = |a: &Plan, b: &Plan| {
-            let rank = |plan: &Plan| (plan.fits(), plan.estimate.low.round() as u64, u32::MAX - plan.shape.shards);
-            rank(a).cmp(&rank(b))
-        };
-        let mut best: Option<Plan> = None;
-        let mut nodes = 3;
-        while nodes <= demand.nodes_max && best.as_ref().is_none_or(|plan| plan.shortage.is_some()) {
-            // The shards divide evenly with all nodes, or after the loss.
-            let counts = [measured.shape.shards, nodes - 1, nodes, 2 * (nodes - 1), 2 * nodes];
-            let counts = counts.map(|count| count.max(least.next_multiple_of(count)).min(SHARDS as u32));
-            let plans = counts.into_iter().filter(|shards| *shards >= 3);
-            let plans = plans.map(|shards| Plan::of(measured, demand, Shape { nodes, shards, ..demand.wanted.shape }));
-            best = plans.chain(best).max_by(better);
-            nodes += 1 + nodes / 30 * (nodes / 10);
+        let with_nodes = |nodes| Plan::with_nodes(measured, demand, nodes, least);
+        let mut counts = node_counts(measured, demand).peekable();
+        let mut best = with_nodes(counts.next().expect("three nodes are always allowed"));
+        while best.verdict == Verdict::Lacks("memory")
+            && let Some(nodes) = counts.next()
+        {
+            best = with_nodes(nodes);
         }
-        Ok(best.expect("three nodes are always allowed"))
+        let base = measured.shape.nodes.clamp(best.shape.nodes, demand.nodes_max);
+        let is_lower_bound = measured.lower_bound.is_some();
+        while best.verdict == Verdict::Lacks("capacity") {
+            // Promise 2. Further nodes are also no answer to a reserve that nobody has looked for.
+            let is_at_twice = counts.peek().is_none_or(|next| *next > 2 * base);
+            let is_at_base = counts.peek().is_none_or(|next| *next > base);
+            let has_held = demand.is_within(best.estimate.held.min(best.estimate.held_as_measured));
+            if has_held && (is_at_twice || is_lower_bound && is_at_base) {
+                return Ok(Plan { verdict: Verdict::WithoutReserve, ..best });
+            }
+            if is_lower_bound && is_at_twice {
+                return Ok(Plan { verdict: Verdict::Unmeasured, ..with_nodes(base) });
+            }
+            let Some(larger) = counts.next().map(with_nodes) else { break };
+            if larger.verdict == Verdict::Holds || larger.rank() > best.rank() {
+                best = larger;
+            }
+        }
+        if best.verdict == Verdict::Holds && is_lower_bound && best.shape.nodes > base {
+            best.verdict = Verdict::AtMost;
+        }
+        Ok(best)
+    }
+
+    pub(super) fn names_a_cluster(&self) -> bool {
+        matches!(self.verdict, Verdict::Holds | Verdict::AtMost | Verdict::WithoutReserve)
+    }
+
+    /// The plan for so many nodes and at least `least` shards. It keeps the measured shards if they suffice, and never
+    /// has fewer.
+    fn with_nodes(measured: &Measurement, demand: &Demand, nodes: u32, least: u32) -> Plan {
+        let of = |shards: u32| {
+            Plan::of(measured, demand, Shape { nodes, shards: shards.min(SHARDS as u32), ..demand.wanted.shape })
+        };
+        let least = least.max(measured.shape.shards);
+        let unchanged = of(least);
+        if unchanged.verdict == Verdict::Holds {
+            return unchanged;
+        }
+        // The shards divide evenly with all nodes, or after the loss.
+        let counts = [nodes - 1, nodes, 2 * (nodes - 1), 2 * nodes].map(|count| least.next_multiple_of(count));
+        counts.into_iter().map(of).fold(unchanged, |best, plan| if plan.rank() > best.rank() { plan } else { best })
+    }
+
+    fn rank(&self) -> (bool, u64) {
+        (has_room(self.memory, self.state), self.estimate.low.round() as u64)
     }
 
     fn of(measured: &Measurement, demand: &Demand, shape: Shape) -> Plan {
         let wanted = Wanted { shape, ..demand.wanted };
         let estimate = Estimate::of(measured, &wanted);
         let state = wanted.size.bytes_on_node(demand.sessions, shape.busiest().hosts_later, shape.shards);
+        let connections = if measured.protocol == Protocol::Quic { 0 } else { demand.connections(measured) };
+        let takes_connections =
+            |bytes| f64::from(connections) <= f64::from(shape.nodes - 1) * connections_of(gateway_in_node(bytes));
+        // Connections that the measured nodes have served need no routers, but may need more memory.
+        let were_on_nodes = measured.setup.routers == 0
+            && connections <= measured.report.workload.connections
+            && takes_connections(MEMORY_MAX);
+        let suffices = |bytes: &u64| has_room(*bytes, state) && (!were_on_nodes || takes_connections(*bytes));
         let mut sizes = (MEMORY_MIN..MEMORY_MAX).step_by(MEMORY_STEP as usize);
-        let memory = demand.memory.or_else(|| sizes.find(|bytes| has_room(*bytes, state))).unwrap_or(MEMORY_MAX);
-        let connections = gateway_connections(measured, demand);
-        let in_nodes = f64::from(shape.nodes - 1) * connections_of(gateway_in_node(memory));
-        let mut routers = 0;
-        if measured.protocol != Protocol::Quic && (measured.setup.routers > 0 || connections > in_nodes) {
-            let gateways = if measured.setup.routers > 0 { measured.setup.routers } else { measured.shape.nodes };
-            let by_rate = demand.rate / (measured.low * estimate.for_routers / f64::from(gateways));
-            let by_connections = connections / connections_of(gateway_in_router(MEMORY_MIN));
-            routers = (by_rate.max(by_connections).ceil() as u32).saturating_add(1);
-        }
-        let shortage = match (has_room(memory, state), estimate.low >= demand.rate) {
-            (false, _) => Some("memory"),
-            (_, false) => Some("capacity"),
-            _ => None,
+        let memory = demand.memory.or_else(|| sizes.find(suffices)).unwrap_or(MEMORY_MAX);
+        let has_routers =
+            measured.protocol != Protocol::Quic && (measured.setup.routers > 0 || !takes_connections(memory));
+        let routers = if has_routers { routers(measured, demand, &estimate) } else { 0 };
+        let verdict = match (has_room(memory, state), demand.is_within(estimate.low)) {
+            (false, _) => Verdict::Lacks("memory"),
+            (_, false) => Verdict::Lacks("capacity"),
+            _ => Verdict::Holds,
         };
         let cores = wanted.cores.or(measured.setup.cores_per_node);
-        Plan { shape, cores, memory, state, routers, estimate, shortage }
+        Plan { shape, cores, memory, state, routers, estimate, verdict }
     }
+}
 
-    fn fits(&self) -> bool {
-        has_room(self.memory, self.state)
-    }
+/// The numbers of nodes to consider, in rising order. Far beyond the measured cluster, the steps grow.
+fn node_counts(measured: &Measurement, demand: &Demand) -> impl Iterator<Item = u32> {
+    let (near, max) = (2 * measured.shape.nodes, demand.nodes_max);
+    let next = move |nodes: &u32| Some(nodes + 1 + if *nodes < near { 0 } else { nodes / 30 * (nodes / 10) });
+    std::iter::successors(Some(3), next).take_while(move |nodes| *nodes <= max)
+}
 
-    pub(super) fn text(&self, measured: &Measurement, demand: &Demand) -> String {
-        let Plan { shape, routers, memory, .. } = *self;
-        let load = format!("{:.0} operations/s within {} with one node lost", demand.rate, measured.slo);
-        let mut text = match self.shortage {
-            None => format!("{shape} hold {load}.\n"),
-            Some(what) => {
-                format!(
-                    "No cluster of up to {} nodes holds {load}. The best, {shape}, lacks {what}.\n",
-                    demand.nodes_max
-                )
-            }
-        };
-        let budget = default_budget(memory) as f64;
-        let _ = writeln!(
-            text,
-            "\n{}\n  memory        the state takes {:.0} MiB on the fullest node, with {} sessions; {} give a budget of {:.0} \
-             MiB, half of it for the state",
-            self.estimate,
-            self.state / MIB,
-            demand.sessions,
-            quantity(memory),
-            budget / MIB
-        );
-        if measured.protocol != Protocol::Quic {
-            let (count, kind, bytes) = match routers {
-                0 => (shape.nodes - 1, "nodes", gateway_in_node(memory)),
-                _ => (routers - 1, "routers", gateway_in_router(MEMORY_MIN)),
-            };
-            let _ = writeln!(
-                text,
-                "  connections   {:.0} on the {count} remaining {kind}, which take {:.0} each{}",
-                gateway_connections(measured, demand),
-                connections_of(bytes),
-                if routers > 0 { ", and no higher rate than a measured gateway" } else { "" }
-            );
-        }
-        if self.shortage.is_none() {
-            text += &self.chart(measured);
-        }
-        text
+/// The number of routers, of which one may be lost.
+fn routers(measured: &Measurement, demand: &Demand, estimate: &Estimate) -> u32 {
+    let gateways = f64::from(if measured.setup.routers > 0 { measured.setup.routers } else { measured.shape.nodes });
+    let mut by_rate = gateways * demand.rate / (measured.low * estimate.for_routers + ROUNDING);
+    if demand.is_within(measured.held * estimate.for_routers) {
+        by_rate = by_rate.min(2.0 * gateways - 1.0);
     }
-
-    fn chart(&self, measured: &Measurement) -> String {
-        let cpu = self.cores.unwrap_or(measured.report.env.cores.into());
-        let resources =
-            |bytes| format!("{{requests: {{cpu: \"{cpu}\", memory: {0}}}, limits: {{memory: {0}}}}}", quantity(bytes));
-        let zones = match self.shape.zones {
-            0 => "{source: none}",
-            1 | 2 => "{spread: preferred}",
-            _ => "{spread: required}",
-        };
-        format!(
-            "\n# Values for the chart\nnodes: {}\nshards: {}\nresources: {}\nzones: {zones}\nrouters: {{replicas: {}, \
-             resources: {}}}\n",
-            self.shape.nodes,
-            self.shape.shards,
-            resources(self.memory),
-            self.routers,
-            resources(MEMORY_MIN)
-        )
-    }
+    let by_connections = f64::from(demand.connections(measured)) / connections_of(gateway_in_router(MEMORY_MIN));
+    (by_rate.max(by_connections).ceil() as u32).saturating_add(1)
 }
 
 fn has_room(memory: u64, state: f64) -> bool {
     state <= BUDGET_FILL * default_budget(memory) as f64
 }
 
-fn gateway_connections(measured: &Measurement, demand: &Demand) -> f64 {
-    demand.wanted.connections.unwrap_or(measured.report.workload.connections).into()
-}
-
 /// The connections that a plan gives to a gateway with this much memory.
-fn connections_of(bytes: u64) -> f64 {
+pub(super) fn connections_of(bytes: u64) -> f64 {
     (FILL * lasting_connections(bytes) as f64).floor()
-}
-
-/// Bytes as Kubernetes writes them.
-fn quantity(bytes: u64) -> String {
-    if bytes.is_multiple_of(1 << 20) { format!("{}Mi", bytes >> 20) } else { format!("{}M", bytes / 1_000_000) }
 }

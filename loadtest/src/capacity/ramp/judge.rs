@@ -20,7 +20,7 @@ pub(crate) struct Verdict {
     /// The conditions that did not hold.
     pub(super) why: Vec<String>,
     /// Why the generator is to blame for the failure, if it is.
-    pub(super) generator: Option<String>,
+    pub(crate) generator: Option<String>,
 }
 
 impl Verdict {

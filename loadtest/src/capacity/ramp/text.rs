@@ -41,6 +41,9 @@ pub(crate) fn verdict(ramp: &Ramp) -> String {
     let mut text = match (ramp.found_ops_per_s, ramp.limit) {
         (None, Limit::Stopped) => format!("\nno rate was found that meets {slo}"),
         (None, _) => format!("\nno rate meets {slo}: even {lowest:.0} operations/s do not"),
+        (Some(found), _) if ramp.failure().is_some() => {
+            format!("\nFAILED: {found:.0} operations/s met {slo} only in a short step")
+        }
         (Some(found), Limit::Objective) => {
             format!("\n{found:.0} operations/s meet {slo} (within {} %)", ramp.precision_percent)
         }
@@ -53,6 +56,9 @@ pub(crate) fn verdict(ramp: &Ramp) -> String {
         let _ = write!(text, ", on {shape}, {} down", shape.down);
     }
     text.extend(ramp.bottleneck.iter().map(|bottleneck| format!("\nthe limit was {bottleneck}")));
+    if ramp.limit == Limit::Generator {
+        text += "\nthis is a lower bound: to go higher, `run` several generators with --start-at, and `merge` their reports";
+    }
     if let Some(soak) = &ramp.soak {
         let (rate, seconds, percent) = (soak.rate_ops_per_s, soak.report.seconds, SOAK_SHARE * 100.0);
         let _ = write!(text, "\n{rate:.0} operations/s, {percent:.0} % of that, ");

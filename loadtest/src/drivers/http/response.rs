@@ -1,6 +1,6 @@
 //! Finds the end and the body of an HTTP/1.1 response, by RFC 9112, section 6.3. `httparse` reads the head.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
 
 use http::StatusCode;
 use httparse::Status::{Complete, Partial};
@@ -12,6 +12,8 @@ const FIELDS: usize = 64;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Response<'a> {
     pub(crate) status: StatusCode,
+    /// Zero unless the header `Retry-After` has a number of seconds.
+    pub(crate) retry_after: Duration,
     pub(crate) body: Cow<'a, [u8]>,
     /// Whether the connection can take another request.
     pub(crate) is_reusable: bool,
@@ -43,7 +45,14 @@ pub(crate) fn parse(bytes: &[u8], closed: bool) -> Result<Option<Response<'_>>, 
         None => first(rest.len()).filter(|_| closed),
     };
     let stays_open = !closed && head.version == Some(1) && !lists("connection", b"close");
-    Ok(split.map(|(body, surplus)| Response { status, body, is_reusable: stays_open && surplus.is_empty() }))
+    let seconds = field("retry-after").and_then(|value| str::from_utf8(value).ok()?.parse::<u32>().ok());
+    let retry_after = Duration::from_secs(seconds.unwrap_or(0).into());
+    Ok(split.map(|(body, surplus)| Response {
+        status,
+        retry_after,
+        body,
+        is_reusable: stays_open && surplus.is_empty(),
+    }))
 }
 
 /// A body, and the bytes behind its response.
@@ -79,7 +88,7 @@ mod tests {
 
     /// Returns the status, the body, and whether the connection is reusable.
     fn parsed(text: &str, closed: bool) -> Option<(u16, String, bool)> {
-        let Response { status, body, is_reusable } = parse(text.as_bytes(), closed).expect(text)?;
+        let Response { status, body, is_reusable, .. } = parse(text.as_bytes(), closed).expect(text)?;
         Some((status.as_u16(), String::from_utf8(body.into_owned()).expect("text"), is_reusable))
     }
 

@@ -3,7 +3,7 @@
 //!
 //! # Promises
 //! 1. A call whose future is dropped is abandoned at the gateway.
-//! 2. When a socket closes, its calls fail. [`Sockets`] opens it again for the next call.
+//! 2. When a socket closes, its calls fail.
 
 use std::{
     collections::HashMap,
@@ -13,86 +13,31 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt, TryStreamExt, stream};
+use futures_util::{SinkExt, StreamExt};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, de::DeserializeOwned};
-use tokio::{
-    sync::{Notify, RwLock, oneshot},
-    time::timeout,
-};
+use tokio::sync::{Notify, oneshot};
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{
         Message,
-        protocol::{Role, WebSocketConfig},
+        protocol::{Role, WebSocketConfig, frame::coding::CloseCode},
     },
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+use super::retry::Reply;
 use crate::drivers::{
-    Failure, TIMEOUT,
-    connections::OPENING,
+    Failure,
     server::{Server, Stream},
 };
 
 /// The gateway's limit of calls in a message.
 const MESSAGE_CALLS: usize = 1_000;
-
-/// A fixed number of sockets, spread evenly over some gateways. A session always uses the same one, as it does in the
-/// process that owns it.
-pub(super) struct Sockets<B>(Vec<Slot<B>>);
-
-struct Slot<B> {
-    gateway: Server,
-    socket: RwLock<Arc<Socket<B>>>,
-}
-
-impl<B: DeserializeOwned + Send + 'static> Sockets<B> {
-    /// Opens `count` sockets in all to `gateways`.
-    pub(super) async fn open(gateways: &[Server], count: u32) -> Result<Sockets<B>, Failure> {
-        let open = |gateway: Server| async move {
-            let socket = timeout(TIMEOUT, Socket::open(&gateway)).await.map_err(|_| Failure::new("timeout"))??;
-            Ok::<_, Failure>(Slot { gateway, socket: RwLock::new(Arc::new(socket)) })
-        };
-        let gateways = stream::iter(gateways.iter().cloned().cycle().take(count as usize));
-        gateways.map(open).buffered(OPENING).try_collect().await.map(Sockets)
-    }
-
-    pub(super) fn count(&self) -> u32 {
-        self.0.len() as u32
-    }
-
-    /// Makes a call on the socket of a session.
-    pub(super) async fn call(
-        &self,
-        session: u32,
-        method: &Method,
-        path: &str,
-        body: &str,
-        limit: Duration,
-    ) -> Result<(StatusCode, B), Failure> {
-        let slot = &self.0[session as usize % self.0.len()];
-        let exchange = async { slot.socket().await?.call(method, path, body).await };
-        timeout(limit, exchange).await.unwrap_or_else(|_| Err(Failure::new("timeout")))
-    }
-}
-
-impl<B: DeserializeOwned + Send + 'static> Slot<B> {
-    async fn socket(&self) -> Result<Arc<Socket<B>>, Failure> {
-        let socket = Arc::clone(&*self.socket.read().await);
-        if socket.is_open() {
-            return Ok(socket);
-        }
-        let mut socket = self.socket.write().await;
-        if !socket.is_open() {
-            // The box keeps the handshake out of the future of every call.
-            *socket = Arc::new(Box::pin(Socket::open(&self.gateway)).await?);
-        }
-        Ok(Arc::clone(&socket))
-    }
-}
+/// The `User-Agent` that lets a gateway ask the client to reconnect.
+const LIBRARY: &str = "wardlock-loadtest";
 
 /// An open socket. Dropping it closes the connection.
 pub(crate) struct Socket<B> {
@@ -103,12 +48,15 @@ pub(crate) struct Socket<B> {
 struct Shared<B> {
     state: Mutex<State<B>>,
     has_output: Notify,
+    closed: CancellationToken,
 }
 
 struct State<B> {
     is_closed: bool,
+    /// Whether the gateway has closed the socket with code 1001.
+    is_planned: bool,
     last_id: u64,
-    in_flight: HashMap<u64, oneshot::Sender<(StatusCode, B)>>,
+    in_flight: HashMap<u64, oneshot::Sender<Reply<B>>>,
     /// The unsent messages without their closing brackets, and the number of items in each.
     output: Vec<(String, usize)>,
 }
@@ -117,6 +65,8 @@ struct State<B> {
 struct Answer<B> {
     id: u64,
     status: u16,
+    #[serde(default, rename = "retryAfterMs")]
+    retry_after_ms: u64,
     body: B,
 }
 
@@ -126,11 +76,15 @@ struct Answer<B> {
 async fn upgrade(
     gateway: &Server,
     stream: Stream,
+    user_agent: Option<&str>,
 ) -> Result<(Stream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    let request = gateway
-        .authorization
-        .iter()
-        .fold(Request::get("/api/v1/socket"), |request, value| request.header(header::AUTHORIZATION, value));
+    let mut request = Request::get("/api/v1/socket");
+    if let Some(authorization) = gateway.authorization() {
+        request = request.header(header::AUTHORIZATION, &*authorization);
+    }
+    if let Some(user_agent) = user_agent {
+        request = request.header(header::USER_AGENT, user_agent);
+    }
     let request = request
         .header(header::HOST, &gateway.address)
         .header(header::CONNECTION, "upgrade")
@@ -153,13 +107,25 @@ async fn upgrade(
 
 impl<B: DeserializeOwned + Send + 'static> Socket<B> {
     pub(crate) async fn open(gateway: &Server) -> Result<Socket<B>, Failure> {
+        Socket::open_as(gateway, None).await
+    }
+
+    /// Opens a socket for a caller that sends its calls again when the gateway asks it to reconnect.
+    pub(super) async fn open_as_library(gateway: Server) -> Result<Socket<B>, Failure> {
+        Socket::open_as(&gateway, Some(LIBRARY)).await
+    }
+
+    async fn open_as(gateway: &Server, user_agent: Option<&str>) -> Result<Socket<B>, Failure> {
         let stream = gateway.connect().await?;
         // tungstenite clears its whole buffer before each read.
         let config = WebSocketConfig::default().read_buffer_size(16 << 10);
-        let (stream, early) = upgrade(gateway, stream).await.map_err(|error| Failure(format!("no socket: {error}")))?;
+        let upgraded = upgrade(gateway, stream, user_agent).await;
+        let (stream, early) = upgraded.map_err(|error| Failure(format!("no socket: {error}")))?;
         let stream = WebSocketStream::from_partially_read(stream, early.into(), Role::Client, Some(config)).await;
-        let state = State { is_closed: false, last_id: 0, in_flight: HashMap::new(), output: Vec::new() };
-        let shared = Arc::new(Shared { state: Mutex::new(state), has_output: Notify::new() });
+        let state =
+            State { is_closed: false, is_planned: false, last_id: 0, in_flight: HashMap::new(), output: Vec::new() };
+        let shared =
+            Arc::new(Shared { state: Mutex::new(state), has_output: Notify::new(), closed: CancellationToken::new() });
         Ok(Socket { _task: AbortOnDropHandle::new(tokio::spawn(run(stream, Arc::clone(&shared)))), shared })
     }
 
@@ -167,9 +133,25 @@ impl<B: DeserializeOwned + Send + 'static> Socket<B> {
         !self.shared.state().is_closed
     }
 
+    pub(super) fn close(&self) {
+        self.shared.close();
+    }
+
+    pub(super) async fn closed(&self) {
+        self.shared.closed.cancelled().await;
+    }
+
+    pub(super) fn was_closed_as_planned(&self) -> bool {
+        self.shared.state().is_planned
+    }
+
     /// Makes a call, and returns the status and the body of its answer. The path needs no escapes in JSON, and the body
     /// is JSON or empty.
     pub(crate) async fn call(&self, method: &Method, path: &str, body: &str) -> Result<(StatusCode, B), Failure> {
+        self.exchange(method, path, body).await.map(|reply| (reply.status, reply.body))
+    }
+
+    pub(super) async fn exchange(&self, method: &Method, path: &str, body: &str) -> Result<Reply<B>, Failure> {
         let lost = || Failure::new("connection lost");
         let (sender, answer) = oneshot::channel();
         let _call = {
@@ -205,6 +187,13 @@ impl<B> Shared<B> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn close(&self) {
+        let mut state = self.state();
+        state.is_closed = true;
+        state.in_flight.clear();
+        self.closed.cancel();
+    }
+
     fn queue(&self, mut state: MutexGuard<'_, State<B>>, item: std::fmt::Arguments<'_>) {
         match state.output.last_mut() {
             Some((message, items)) if *items < MESSAGE_CALLS => {
@@ -225,18 +214,18 @@ impl<B> Shared<B> {
     {
         let answers: Vec<Answer<B>> = serde_json::from_str(message).ok()?;
         let mut state = self.state();
-        for Answer { id, status, body } in answers {
-            let answer = (StatusCode::from_u16(status).ok()?, body);
+        for Answer { id, status, retry_after_ms, body } in answers {
+            let (status, retry_after) = (StatusCode::from_u16(status).ok()?, Duration::from_millis(retry_after_ms));
             if let Some(call) = state.in_flight.remove(&id) {
                 // The caller may have given up just now.
-                let _ = call.send(answer);
+                let _ = call.send(Reply { status, retry_after, body });
             }
         }
         Some(())
     }
 }
 
-/// Reads and writes until the socket fails, then fails its calls.
+/// Reads and writes until the socket closes, then fails its calls.
 async fn run<B: DeserializeOwned>(stream: WebSocketStream<Stream>, shared: Arc<Shared<B>>) {
     let (mut sink, mut messages) = stream.split();
     let write = async {
@@ -244,22 +233,29 @@ async fn run<B: DeserializeOwned>(stream: WebSocketStream<Stream>, shared: Arc<S
             shared.has_output.notified().await;
             let output = std::mem::take(&mut shared.state().output);
             for (message, _) in output {
-                sink.send(Message::text(message + "]")).await.ok()?;
+                if sink.send(Message::text(message + "]")).await.is_err() {
+                    // The last answers and the close frame may still be unread.
+                    return std::future::pending().await;
+                }
             }
         }
     };
     let read = async {
         loop {
-            if let Message::Text(text) = messages.next().await?.ok()? {
-                shared.deliver(&text)?;
+            match messages.next().await?.ok()? {
+                Message::Text(text) => shared.deliver(&text)?,
+                Message::Close(frame) => {
+                    shared.state().is_planned = frame?.code == CloseCode::Away;
+                    return None;
+                }
+                _ => {}
             }
         }
     };
     let _: Option<()> = tokio::select! {
         ended = write => ended,
         ended = read => ended,
+        () = shared.closed.cancelled() => None,
     };
-    let mut state = shared.state();
-    state.is_closed = true;
-    state.in_flight.clear();
+    shared.close();
 }

@@ -2,13 +2,26 @@
 
 use std::sync::{Arc, Mutex};
 
+use futures_util::{SinkExt, StreamExt};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
 };
+use tokio_tungstenite::{
+    WebSocketStream,
+    tungstenite::{
+        Message,
+        protocol::{CloseFrame, Role, frame::coding::CloseCode},
+    },
+};
 
 use super::*;
 use crate::drivers::ConnectionCount;
+
+/// In place of a status: the gateway drops the connection, closes the socket as planned, or does not answer the call.
+const HANG_UP: u16 = 0;
+const GO_AWAY: u16 = 1;
+const SILENCE: u16 = 2;
 
 /// Starts a gateway that answers with the result of `respond` for each request. Returns its address and a counter of
 /// connections.
@@ -37,10 +50,37 @@ async fn serve(mut stream: TcpStream, respond: fn(&str) -> (u16, &'static str)) 
             continue;
         }
         let (status, answer) = respond(&request);
+        if status == HANG_UP {
+            return;
+        }
+        if status != 404 && request.contains("upgrade: websocket") {
+            return serve_socket(stream, respond).await;
+        }
         request.clear();
         let text = format!("HTTP/1.1 {status} status\r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
         if stream.write_all(text.as_bytes()).await.is_err() {
             return;
+        }
+    }
+}
+
+/// Answers each call of a socket as `respond` answers the same request over HTTP.
+async fn serve_socket(mut stream: TcpStream, respond: fn(&str) -> (u16, &'static str)) {
+    let upgraded = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    stream.write_all(upgraded).await.expect("the client listens");
+    let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
+    while let Some(Ok(Message::Text(text))) = socket.next().await {
+        for call in serde_json::from_str::<Vec<serde_json::Value>>(&text).expect("calls") {
+            let Some((method, path)) = call["method"].as_str().zip(call["path"].as_str()) else { continue };
+            let message = match respond(&format!("{method} {path} HTTP/1.1\r\n\r\n{}", call["body"])) {
+                (HANG_UP, _) => return,
+                (GO_AWAY, _) => Message::Close(Some(CloseFrame { code: CloseCode::Away, reason: "".into() })),
+                (SILENCE, _) => continue,
+                (status, body) => {
+                    Message::text(format!(r#"[{{"id":{},"status":{status},"body":{body}}}]"#, call["id"]))
+                }
+            };
+            let _ = socket.send(message).await;
         }
     }
 }
@@ -54,7 +94,7 @@ fn fixed_answers(request: &str) -> (u16, &'static str) {
         ("POST", "/api/v1/sessions/00000000000000000000000000000007/keepalive") => (410, r#"{"code":"session-ended"}"#),
         ("POST", "/api/v1/locks/load/1/acquire") if request.contains("\"shared\"") => (409, r#"{"code":"held"}"#),
         ("POST", "/api/v1/locks/load/1/acquire") => (200, r#"{"success":true,"fencingToken":9,"waitedMs":3}"#),
-        ("POST", "/api/v1/locks/load/2/acquire") => (503, r#"{"code":"unavailable"}"#),
+        ("POST", "/api/v1/locks/load/2/acquire") => (503, r#"{"code":"disk-full"}"#),
         ("POST", "/api/v1/locks/load/1/release") if request.contains("00000000000000000000000000000007-9-") => {
             (200, r#"{"success":true}"#)
         }
@@ -68,9 +108,13 @@ fn fixed_answers(request: &str) -> (u16, &'static str) {
 
 /// Connects for 7 clients.
 async fn connect(gateway: &str, connections: ConnectionCount) -> anyhow::Result<Http> {
+    connect_over(Protocol::Http, gateway, connections).await
+}
+
+async fn connect_over(protocol: Protocol, gateway: &str, connections: ConnectionCount) -> anyhow::Result<Http> {
     let args = TargetArgs {
         target: format!("http://{gateway}"),
-        protocol: Protocol::Http,
+        protocol,
         connections: Some(connections),
         certs: None,
         token_file: None,
@@ -86,13 +130,13 @@ async fn answers_refusals_and_failures_are_distinguished() {
     assert_eq!((http.about().nodes, http.about().shards), (1, 16));
     assert_eq!(http.acquire(0, 1, AcquireOptions::default()).await, Err(Failure::new("session not open")));
     http.open(0, Duration::from_secs(10)).await.expect("opens");
-    let grant = Grant { token: 9, id: 7 };
-    assert_eq!(http.acquire(0, 1, AcquireOptions::default()).await, Ok(Acquired::Granted { grant, queued: true }));
+    let (grant, waited) = (Grant { token: 9, id: 7 }, Duration::from_millis(3));
+    assert_eq!(http.acquire(0, 1, AcquireOptions::default()).await, Ok(Acquired::Granted { grant, waited }));
     assert_eq!(
         http.acquire(0, 1, AcquireOptions { shared: true, ..AcquireOptions::default() }).await,
         Ok(Acquired::Held)
     );
-    assert_eq!(http.acquire(0, 2, AcquireOptions::default()).await, Err(Failure::new("unavailable")));
+    assert_eq!(http.acquire(0, 2, AcquireOptions::default()).await, Err(Failure::new("disk-full")));
     assert_eq!(http.release(0, 1, grant).await, Ok(true));
     assert_eq!(http.release(0, 1, Grant { token: 8, id: 7 }).await, Ok(false));
     assert_eq!(http.keep_alive(0).await, Ok(false));
@@ -187,10 +231,80 @@ async fn writes_are_numbered_and_reads_ask_for_no_forecast() {
     http.open(0, Duration::from_secs(10)).await.expect("opens");
     http.acquire(0, 1, AcquireOptions::default()).await.expect("granted");
     http.release(0, 1, Grant { token: 9, id: 7 }).await.expect("released");
-    http.acquire(0, 3, AcquireOptions::default()).await.expect_err("its outcome is unknown");
     http.read(0, 1).await.expect("read");
     let seen = SEEN.lock().expect("not poisoned");
-    let parts =
-        [r#""seq":1,"low":1}"#, r#""seq":2,"low":2}"#, r#""seq":3,"#, r#""cancel":true"#, "load/1?forecast=false"];
-    assert_eq!(parts.map(|part| seen.matches(part).count()), [1, 1, 2, 1, 1], "{seen}");
+    let parts = [r#""seq":1,"low":1}"#, r#""seq":2,"low":2}"#, "load/1?forecast=false"];
+    assert_eq!(parts.map(|part| seen.matches(part).count()), [1, 1, 1], "{seen}");
+}
+
+/// Waits for something that happens in the background.
+async fn eventually(has_happened: impl Fn() -> bool) {
+    let waiting = async {
+        while !has_happened() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(6 * TIMEOUT, waiting).await.expect("in time");
+}
+
+#[tokio::test]
+async fn a_gateway_that_is_down_or_fails_costs_no_call() {
+    for protocol in [Protocol::Http, Protocol::Socket] {
+        let down = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound");
+        let (failing, _) =
+            gateway(|request| if request.contains("/acquire") { (HANG_UP, "") } else { fixed_answers(request) }).await;
+        let (serving, _) = gateway(fixed_answers).await;
+        let gateways = format!("{down},{failing},{serving}");
+        let http = connect_over(protocol, &gateways, ConnectionCount::Shared(3)).await.expect("connects");
+        http.open(0, TIMEOUT).await.expect("opens");
+        for _ in 0..6 {
+            let acquired = http.acquire(0, 1, AcquireOptions::default()).await;
+            assert!(matches!(acquired, Ok(Acquired::Granted { .. })), "{protocol:?}: {acquired:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_socket_that_is_asked_to_reconnect_sends_the_same_call_again() {
+    static SEEN: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let (address, _) = gateway(|request| {
+        let mut seen = SEEN.lock().expect("not poisoned");
+        seen.extend(request.contains("/acquire").then(|| request.to_owned()));
+        if seen.len() == 1 && request.contains("/acquire") { (GO_AWAY, "") } else { fixed_answers(request) }
+    })
+    .await;
+    let http = connect_over(Protocol::Socket, &address, ConnectionCount::Shared(1)).await.expect("connects");
+    http.open(0, TIMEOUT).await.expect("opens");
+    http.acquire(0, 1, AcquireOptions::default()).await.expect("granted");
+    let seen = SEEN.lock().expect("not poisoned");
+    assert!(seen.len() == 2 && seen[0] == seen[1], "{seen:?}");
+}
+
+#[tokio::test]
+async fn a_keep_alive_leaves_a_silent_gateway() {
+    let (silent, _) =
+        gateway(|request| if request.contains("/keepalive") { (SILENCE, "") } else { fixed_answers(request) }).await;
+    let (serving, _) = gateway(fixed_answers).await;
+    let gateways = format!("{silent},{serving}");
+    let http = connect_over(Protocol::Socket, &gateways, ConnectionCount::Shared(1)).await.expect("connects");
+    http.open(0, Duration::from_secs(3)).await.expect("opens");
+    assert_eq!(http.keep_alive(0).await, Ok(false));
+}
+
+#[tokio::test]
+async fn an_acquire_in_doubt_is_cancelled_until_the_cancel_is_answered() {
+    static ACQUIRES: Mutex<Vec<bool>> = Mutex::new(Vec::new());
+    let (address, _) = gateway(|request| {
+        if !request.contains("/acquire") {
+            return fixed_answers(request);
+        }
+        let mut acquires = ACQUIRES.lock().expect("not poisoned");
+        acquires.push(request.contains(r#""cancel":true"#) && request.contains(r#""seq":1,"#));
+        [(504, "{}"), (500, "{}"), (500, "{}"), (200, "{}")][acquires.len() - 1]
+    })
+    .await;
+    let http = connect(&address, ConnectionCount::Shared(1)).await.expect("connects");
+    http.open(0, TIMEOUT).await.expect("opens");
+    http.acquire(0, 1, AcquireOptions::default()).await.expect_err("its outcome is unknown");
+    eventually(|| *ACQUIRES.lock().expect("not poisoned") == [false, false, true, true]).await;
 }

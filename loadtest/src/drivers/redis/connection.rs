@@ -45,7 +45,7 @@ impl ConnectionLike for Connection {
 
 /// Sends a command whose reply is no array.
 pub(super) async fn send(connections: &Connections, command: &Cmd) -> Result<Value, Failure> {
-    connections.exchange(TIMEOUT, |_, buffer| command.write_packed_command(buffer), parse).await
+    connections.exchange(TIMEOUT, |_, buffer| command.write_packed_command(buffer), parse, |_| false).await
 }
 
 /// Parses a reply. The library's parser cannot tell an incomplete reply from a wrong one, and allocates a buffer for

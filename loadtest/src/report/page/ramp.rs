@@ -22,9 +22,13 @@ pub(crate) fn html(ramp: &Ramp) -> String {
     if reports.is_empty() {
         return super::html(&[]);
     }
-    let mut page = head(&match ramp.found_ops_per_s {
-        Some(found) => format!("{} operations/s meet {}", number(found), ramp.slo),
-        None => format!("No rate meets {}", ramp.slo),
+    let mut page = head(&match (ramp.found_ops_per_s, ramp.failure()) {
+        (_, Some(why)) => format!("Failed: {why}"),
+        (Some(found), None) => {
+            let bound = if ramp.is_lower_bound() { "At least " } else { "" };
+            format!("{bound}{} operations/s meet {}", number(found), ramp.slo)
+        }
+        (None, None) => format!("No rate meets {}", ramp.slo),
     });
     let result: String = text::verdict(ramp).trim().lines().map(|line| format!("<p>{}</p>", escape(line))).collect();
     let plots = [Some(plot(ramp)), percentiles::of_many(&reports, &runs::names(&reports))];

@@ -151,9 +151,9 @@ pub(super) fn kinds(report: &Report) -> String {
 
 fn by_kind(latencies: &Latencies) -> [(&'static str, &'static str, &Figures); 10] {
     [
-        ("All", "all operations except keep-alives", &latencies.all),
+        ("All", "all operations except keep-alives, without the time in a queue", &latencies.all),
         ("Read", "a lock’s state", &latencies.read),
-        ("Write", "acquires, renewals, releases", &latencies.write),
+        ("Write", "acquires without the time in a queue, renewals, releases", &latencies.write),
         ("Acquire", "granted at once", &latencies.acquire),
         ("Refused", "found the lock held and did not wait", &latencies.refused),
         ("Queue wait", "waited in the queue until granted", &latencies.queue_wait),

@@ -90,7 +90,7 @@ pub(crate) async fn command(options: &WatchArgs) -> anyhow::Result<ExitCode> {
 async fn measure(options: &WatchArgs) -> anyhow::Result<ExitCode> {
     let mut clients = Vec::new();
     for _ in 0..options.target_args.connections_or(options.watchers, 2) {
-        let client = Client::at(options.target_args.seeds(), options.target_args.certs.as_deref()).await?;
+        let client = Client::at(&options.target_args.seeds(), options.target_args.certs.as_deref()).await?;
         clients.push(options.target_args.with_token(client)?);
     }
     // A prefix of this run alone: the cluster may hold paths of earlier runs.

@@ -131,7 +131,7 @@ pub(crate) async fn command(options: &WebhooksArgs) -> anyhow::Result<ExitCode> 
 }
 
 async fn measure(options: &WebhooksArgs) -> anyhow::Result<ExitCode> {
-    let client = Client::at(options.target_args.seeds(), options.target_args.certs.as_deref()).await?;
+    let client = Client::at(&options.target_args.seeds(), options.target_args.certs.as_deref()).await?;
     let client = options.target_args.with_token(client)?;
     let latency = histogram(3);
     let arrived = Rc::new(RefCell::new(Arrived {
