@@ -5,7 +5,7 @@
 //! - `log.db`, one log for all groups with one writer ([`log`]);
 //! - `snapshots.redb`, one current snapshot for each group ([`snapshots`]), and the node's [`inventory`];
 //! - `identity` and `lock`, which name the directory's node and keep a second process out ([`identity`]);
-//! - `starts`, `seen` and `copy`, by which nodes tell a directory from a copy of it ([`starts`]);
+//! - `starts`, `seen`, `served` and `copy`, by which nodes tell a directory from a copy of it ([`starts`]);
 //! - `running`, the times of the starts since the last clean shutdown ([`crashes`]);
 //! - `reserve`, preallocated space to start on a full disk ([`space`]).
 //!
@@ -34,6 +34,7 @@ pub mod inventory;
 pub mod log;
 pub(crate) mod page_cache;
 pub mod policy;
+pub(crate) mod presence;
 pub mod snapshots;
 pub mod space;
 pub mod starts;

@@ -9,6 +9,7 @@
 //! the connections get [threads], too.
 
 mod arrival;
+mod copies;
 mod listeners;
 mod split_brain;
 
@@ -27,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use wardlock_client::Client;
 use wardlock_link::{
     Transport,
-    internal::remember_starts,
+    internal::{remember_starts, set_members},
     quic::{BindError, Endpoint, LinkConfig},
     tls::TlsError,
     wakeups,
@@ -39,7 +40,7 @@ use wardlock_router::{
     internal::GatewayMemory,
     link::unix,
 };
-use wardlock_wire::{Vitals, access::Credential};
+use wardlock_wire::{Starts, Vitals, access::Credential};
 
 use self::listeners::Addresses;
 pub use crate::config::Settings;
@@ -53,6 +54,7 @@ use crate::{
         identity::{ClaimError, DataDir},
         inventory::Inventory,
         log::{OpenError, Options, SharedLog},
+        presence::Presence,
         snapshots::{SnapshotError, Snapshots},
         space::{SpaceWatch, Thresholds},
     },
@@ -66,8 +68,8 @@ use crate::{
 
 /// The page cache of the snapshots' file.
 const SNAPSHOT_CACHE_BYTES: usize = 1 << 20;
-/// How often the free space of the disk is read.
-const SPACE_PERIOD: Duration = Duration::from_secs(1);
+/// How often the files and the free space of the data directory are checked.
+const DISK_PERIOD: Duration = Duration::from_secs(1);
 
 /// A running node.
 pub struct Node {
@@ -80,6 +82,9 @@ pub struct Node {
     dns: Option<DnsThread>,
     backups: Option<BackupThread>,
     crashes: Crashes,
+    /// The starts of the data directory, with this one.
+    starts: Option<Starts>,
+    presence: Arc<Presence>,
     /// Cancelled when the node begins to drain.
     draining: CancellationToken,
     stop: CancellationToken,
@@ -158,9 +163,12 @@ impl Node {
         metrics::start_at_zero();
         wakeups::batch_this_thread();
         let (dir, log, writer, snapshots, space) = open_disk(&settings)?;
+        let presence = Presence::start(&settings.data_dir)
+            .map_err(|source| StartError::Io { what: settings.data_dir.display().to_string(), source })?;
+        let presence = Arc::new(presence);
         let inventory = Inventory::load(&snapshots).map_err(HostError::from)?;
         let is_empty = log.groups().is_empty() && inventory.is_none();
-        if let Some(inventory) = inventory {
+        if let Some(inventory) = &inventory {
             arrival::rule_out_original(&settings, &inventory.map).await.map_err(StartError::Join)?;
         }
         // A list of founders is asked later, by the host.
@@ -181,12 +189,10 @@ impl Node {
             .map_err(|source| StartError::Io { what: "the threads of the connections".to_owned(), source })?;
         wardlock_link::internal::set_threads(&endpoint, link_threads.handles().to_vec());
         let seen = remember_starts(&endpoint, disk::starts::seen(&settings.data_dir));
-        match disk::starts::record(&settings.data_dir, wardlock_link::random::any()) {
-            Ok(starts) => endpoint.set_starts(starts),
-            Err(error) => {
-                tracing::warn!("this start cannot be recorded, so an older copy of the data may pass: {error}")
-            }
+        if let Some(inventory) = inventory {
+            set_members(&endpoint, inventory.map.nodes.keys().copied().collect());
         }
+        let (starts, served) = copies::record_start(&settings.data_dir, &endpoint).unzip();
         for (peer, address) in &settings.peers {
             endpoint.set_peer(*peer, address.clone());
         }
@@ -254,18 +260,21 @@ impl Node {
             worker.spawn(async move { load.watch(load::this_thread()) });
         }
         let guard = split_brain::Guard::new(&settings, Arc::clone(&host), Arc::clone(&endpoint));
-        spawn(Box::pin(guard.run(levels)));
+        spawn(Box::pin(guard.run(levels.clone())));
+        spawn(Box::pin(copies::follow_service(Arc::clone(&host), Arc::clone(&endpoint), served, levels)));
         service.open(Arc::clone(&host));
         let gauges = exporter.add_source({
             let (host, endpoint) = (Arc::clone(&host), Arc::clone(&endpoint));
             let (space, identity) = (space.clone(), settings.identity.clone());
+            let presence = Arc::clone(&presence);
             move |sample| {
+                sample.max("wardlock_data_dir_lost", &[], presence.finding().is_some().into());
                 host.sample(sample);
                 sample.certificate(&identity);
                 sample_disk_and_clients(sample, &space, &endpoint);
             }
         });
-        spawn(Box::pin(watch_space(space)));
+        spawn(Box::pin(watch_disk(space, Arc::clone(&presence))));
         let audit = disk::audit_file::run(Arc::clone(host.gate()), settings.data_dir.clone());
         spawn(Box::pin(audit));
         spawn(Box::pin(serve_admin_socket(settings.data_dir.clone(), settings.node, Arc::clone(&endpoint))));
@@ -296,6 +305,8 @@ impl Node {
         })];
         let identity = settings.identity.clone();
         findings.push(host.findings().add_source(move || identity.findings()));
+        let files = Arc::clone(&presence);
+        findings.push(host.findings().add_source(move || files.finding()));
         let (fronts, addresses) = listeners::start(&settings, gateway, host.findings())?;
         let backups = settings.backup.clone().map(|schedule| {
             BackupThread::start_with(
@@ -329,6 +340,8 @@ impl Node {
             dns,
             backups,
             crashes,
+            starts,
+            presence,
             draining,
             stop,
             _workers: workers,
@@ -355,8 +368,8 @@ impl Node {
         self.host.removed().await;
     }
 
-    /// Resolves with the reason when a member refuses this process as a second one with its node's number. The data
-    /// directory is marked as a copy by then.
+    /// Resolves with the reason when the members refuse this process as a copy of a node. The data directory is marked
+    /// as a copy by then.
     pub async fn refused_as_duplicate(&self) -> String {
         let why = self.endpoint.refused_as_duplicate().await;
         disk::starts::mark_as_copy(self.dir.lock().unwrap_or_else(PoisonError::into_inner).path(), &why)
@@ -397,11 +410,8 @@ impl Node {
         drop(self.dns);
         self.host.shutdown().await;
         self.stop.cancel();
-        // Copies of the directory lack this entry, so the peers refuse them while this node is down.
         let dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner).path().to_owned();
-        if disk::starts::check_not_marked(&dir).is_ok()
-            && let Ok(starts) = disk::starts::record(&dir, wardlock_link::random::any())
-        {
+        if let Some(starts) = copies::record_shutdown(&dir, self.starts, &self.presence) {
             self.endpoint.announce_starts(starts).await;
         }
         self.endpoint.close().await;
@@ -479,13 +489,17 @@ fn open_disk(settings: &Config) -> Result<Disk, StartError> {
     Ok((dir, log, writer, Arc::new(snapshots), space))
 }
 
-async fn watch_space(space: SpaceWatch) {
-    let mut timer = tokio::time::interval(SPACE_PERIOD);
+async fn watch_disk(space: SpaceWatch, presence: Arc<Presence>) {
+    let mut timer = tokio::time::interval(DISK_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        let space = space.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || space.check()).await {
+        let (space, presence) = (space.clone(), Arc::clone(&presence));
+        let check = move || (presence.check(), space.check());
+        // A lost directory is in the log already.
+        if let Ok((losses, Err(error))) = tokio::task::spawn_blocking(check).await
+            && losses.is_empty()
+        {
             tracing::warn!("the free space cannot be read: {error}");
         }
     }

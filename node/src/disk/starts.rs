@@ -4,16 +4,20 @@
 //! |---|---|
 //! | `starts` | the history of this directory's [`Starts`] |
 //! | `seen` | the last history that each other node has shown |
+//! | `served` | the last time at which this directory served in a majority, in milliseconds since 1970 |
 //! | `copy` | the reason why this directory counts as a copy. No node starts on it while the file exists |
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    fs::{self, File, OpenOptions},
+    io,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use wardlock_machine::WallMs;
 use wardlock_placement::NodeId;
 use wardlock_wire::Starts;
 
@@ -21,11 +25,12 @@ use super::replace_file;
 
 const STARTS: &str = "starts";
 const SEEN: &str = "seen";
+const SERVED: &str = "served";
 const COPY: &str = "copy";
 
 type Seen = BTreeMap<NodeId, Starts>;
 
-/// Adds a start with the random id `id`, and returns the history once it is on disk. A missing or damaged file begins a
+/// Adds a start with the unique id `id`, and returns the history once it is on disk. A missing or damaged file begins a
 /// new history.
 pub fn record(dir: &Path, id: u64) -> io::Result<Starts> {
     let starts = Starts::after(read(dir, STARTS), id);
@@ -46,6 +51,25 @@ pub(crate) async fn save_seen(dir: PathBuf, mut seen: watch::Receiver<Seen>) {
         if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
             tracing::warn!("the starts of other nodes cannot be saved, so an older copy of one may pass: {error}");
         }
+    }
+}
+
+/// The file with the time of the directory's last service. It is written in place and never synced, because that
+/// happens every second. After a power failure the directory may seem to have been idle for half a minute longer.
+pub(crate) struct Served(File);
+
+impl Served {
+    /// Opens the file, and returns the time in it. A directory without one counts as having served at the time `now`.
+    pub(crate) fn open(dir: &Path, now: WallMs) -> io::Result<(Served, WallMs)> {
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(dir.join(SERVED))?;
+        let last = io::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok()).map_or(now, WallMs);
+        let served = Served(file);
+        served.write(last)?;
+        Ok((served, last))
+    }
+
+    pub(crate) fn write(&self, at: WallMs) -> io::Result<()> {
+        self.0.write_all_at(format!("{:020}\n", at.0).as_bytes(), 0)
     }
 }
 
@@ -81,7 +105,7 @@ pub(crate) fn migrate_mark(dir: &Path) -> io::Result<()> {
 fn with_advice(dir: &Path, why: &str) -> String {
     format!(
         "{why}. The data directory is marked as a copy, and does not start. Keep it until `wardlock doctor` shows a \
-         leader for every shard. If it is the original and the other process is stopped for good, delete {} and start \
+         leader for every shard. If it is the original and all copies are stopped for good, delete {} and start \
          again. Otherwise see \"A copy of a node\" in RUNBOOKS.md",
         dir.join(COPY).display()
     )

@@ -52,6 +52,7 @@ pub(super) fn describe() {
         "Time between this node's scheduled backups; 0 without a schedule"
     );
     describe_counter!("wardlock_backup_failures_total", "Scheduled backups of this node that failed");
+    describe_gauge!("wardlock_shards_at_risk", "Shards that the failure of one node, or of one zone, would stop");
     describe_gauge!("wardlock_cluster_level", "Cluster version: the message and snapshot formats that all nodes read");
     describe_gauge!(
         "wardlock_replica_moves",
@@ -100,6 +101,10 @@ pub(super) fn describe() {
     describe_gauge!("wardlock_memory_budget_bytes", "Memory of the state at which this node's shards refuse new data");
     describe_counter!("wardlock_requests_shed_total", "Requests that leaders refused as overloaded");
     describe_gauge!("wardlock_disk_free_bytes", "Free space of the data directory's file system");
+    describe_gauge!(
+        "wardlock_data_dir_lost",
+        "1 if files of the data directory were deleted or replaced under this node"
+    );
     describe_gauge!("wardlock_disk_low_bytes", "Free space below which this node refuses new data");
     describe_histogram!("wardlock_lock_wait_seconds", "Time in the queue of a lock, by outcome");
     describe_histogram!("wardlock_lock_hold_seconds", "Time for which a lock was held");

@@ -43,7 +43,10 @@ pub use self::compat::{CallError, CallResult, PendingReply};
 /// For Wardlock's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::quic::{duplicates::remember_starts, threads::set_threads};
+    pub use crate::quic::{
+        duplicates::{remember_starts, set_idle, set_members, set_ready},
+        threads::set_threads,
+    };
     pub use crate::{
         __released_methods as released_methods,
         log_queue::internal::write_log_on_this_thread,

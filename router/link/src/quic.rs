@@ -14,7 +14,7 @@
 //!    clients, streams, frames and queues.
 //! 4. A peer gets only messages of the level on which the two sides have agreed in the TLS handshake.
 //! 5. A connection ends with its peer's certificate, and is replaced before that if the certificate is renewed.
-//! 6. A node is connected to one process of each other node, and [refuses](duplicates) a second one.
+//! 6. A node is connected to one process of each other node, and [refuses](duplicates) a second one, and a copy.
 //!
 //! There is no early data, and each client has one connection to a node, because one is enough.
 
@@ -246,13 +246,13 @@ impl Endpoint {
 
     /// Sets the starts of this node's data directory, which its hellos name from now on. Only the first call counts.
     pub fn set_starts(&self, starts: Starts) {
-        self.0.duplicates.own().get_or_insert(starts);
+        self.0.duplicates.state().starts.get_or_insert(starts);
     }
 
     /// Replaces the starts, and tells the connected nodes. That replaces the connections, so it is for a node that stops.
     #[doc(hidden)]
     pub async fn announce_starts(&self, starts: Starts) {
-        *self.0.duplicates.own() = Some(starts);
+        self.0.duplicates.state().starts = Some(starts);
         let tell = |node| async move {
             let address = self.0.table.current(node)?.remote_address().to_string();
             dial::dial(&self.0, &address, Some(node), FLUSH, Dial::Again).await.ok()

@@ -5,6 +5,7 @@ mod authority;
 mod support;
 
 mod client;
+mod copies;
 mod dns;
 mod expiry;
 mod hostile;

@@ -21,7 +21,7 @@ use self::{
     reply::{Refusal, Response},
     requests::{ClientRates, CommitTiming, FinishedRequest},
 };
-use crate::{Hello, Starts};
+use crate::{Hello, Starts, starts::History};
 
 /// The content of a frame.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -63,4 +63,6 @@ pub enum Message {
     },
     /// A request that a client has retried, and so has measured itself. It has no reply.
     Retried(Box<FinishedRequest>),
+    /// Takes the place of [`Message::NodeHello`] from [`Level::PREFERENCE`](wardlock_placement::Level::PREFERENCE) on.
+    NodeHelloV2(Hello, Option<Lineage>, Box<History>),
 }

@@ -1,4 +1,4 @@
-//! Copied disks, wiped disks and wrong addresses.
+//! Copied disks, wiped disks, deleted files and wrong addresses.
 
 use std::{fs, net::UdpSocket, process::Stdio, time::Duration};
 
@@ -37,6 +37,21 @@ impl Fleet {
     fn leaders(&self, via: u16) -> Vec<Value> {
         let shards = self.http(via, "GET", "/cluster/shards", &Value::Null).json()["shards"].clone();
         shards.as_array().unwrap().iter().map(|shard| shard["leader"].clone()).collect()
+    }
+
+    /// Waits until a node has stopped as a copy, and returns its log.
+    fn wait_until_refused(&mut self, node: u16) -> String {
+        wait_until("the copy stops", TIMEOUT, || self.nodes.get_mut(&node).unwrap().try_wait().unwrap().is_some());
+        self.nodes.remove(&node);
+        let said = fs::read_to_string(self.log(node)).unwrap();
+        assert!(said.contains("marked as a copy"), "{said}");
+        said
+    }
+
+    /// Starts nodes on the directories `{prefix}{node}`, and waits until they are ready.
+    fn run_on(&mut self, prefix: &str, nodes: &[u16]) {
+        nodes.iter().for_each(|node| self.start(*node, &format!("--data-dir {prefix}{node}")));
+        nodes.iter().for_each(|node| self.wait_until_ready(*node));
     }
 
     fn peers(&self, nodes: u16) -> String {
@@ -135,6 +150,97 @@ fn a_member_refuses_an_outdated_copy_after_its_own_restart() {
     fleet.start(1, "--data-dir d1");
     let said = fleet.fails(&format!("node --node 3 --certs certs --listen-quic {} --data-dir old", fleet.address(3)));
     assert!(said.contains("node 1 refuses") && said.contains("outdated copy"), "{said}");
+}
+
+#[test]
+fn the_node_of_a_drill_stops_no_member_and_gets_no_vote() {
+    let mut fleet = Fleet::of(3);
+    // The drill needs the same addresses, so it runs while the originals are down.
+    for node in 1..=3 {
+        fleet.kill(node);
+        fleet.copy(&format!("d{node}"), &format!("drill{node}"));
+    }
+    fleet.run_on("drill", &[1, 2, 3]);
+    fleet.token(2, "of-the-drill");
+    (1..=3).for_each(|node| fleet.kill(node));
+    fleet.run_on("d", &[1, 3]);
+    let token = fleet.token(1, "held");
+
+    fleet.start(2, "--data-dir drill2");
+    assert!(fleet.wait_until_refused(2).contains("as the nodes of a drill do"));
+    assert_eq!(fleet.http(3, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+
+    // After a power failure, the stray node meets each member before that has a majority.
+    [1, 3].into_iter().for_each(|node| fleet.kill(node));
+    fs::remove_file(fleet.dir.path().join("drill2/copy")).unwrap();
+    fleet.start(2, "--data-dir drill2");
+    fleet.start(1, "--data-dir d1");
+    fleet.logs(1, "different histories");
+    assert!(fleet.not_ready(1).is_some() && fleet.not_ready(2).is_some());
+    fleet.run_on("d", &[3]);
+    fleet.wait_until_refused(2);
+
+    // The members have not taken the stray node's start for the latest one.
+    fleet.run_on("d", &[2]);
+    assert_eq!(fleet.http(2, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+    assert_eq!(fleet.http(2, "GET", "/locks/of-the-drill", &Value::Null).json()["fencingToken"], Value::Null);
+}
+
+#[test]
+fn two_nodes_that_were_rolled_back_together_do_not_outvote_the_third() {
+    let mut fleet = Fleet::of(3);
+    for node in [2, 3] {
+        fleet.kill(node);
+        fleet.copy(&format!("d{node}"), &format!("old{node}"));
+    }
+    fleet.run_on("d", &[2, 3]);
+    let token = fleet.token(1, "held");
+    [2, 3].into_iter().for_each(|node| fleet.kill(node));
+    [2, 3].into_iter().for_each(|node| fleet.start(node, &format!("--data-dir old{node}")));
+    for node in [2, 3] {
+        assert!(fleet.wait_until_refused(node).contains("outdated copy"));
+    }
+    fleet.run_on("d", &[2]);
+    assert_eq!(fleet.http(1, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+}
+
+#[test]
+fn nodes_whose_files_are_deleted_say_so_and_are_repaired_one_at_a_time() {
+    let mut fleet = Fleet::of(3);
+    let token = fleet.token(1, "held");
+    let path = fleet.dir.path().to_owned();
+    // In place, the removal could meet a reserve that the node has just created again.
+    fs::rename(path.join("d1"), path.join("deleted")).unwrap();
+    fs::remove_dir_all(path.join("deleted")).unwrap();
+    fs::remove_file(path.join("d2/snapshots.redb")).unwrap();
+    fleet.copy("d3/log.db", "log.db");
+    fs::rename(path.join("log.db"), path.join("d3/log.db")).unwrap();
+    let run = |fleet: &Fleet, words: &str| {
+        let output = fleet.command(&format!("{words} {}", fleet.at(1))).output().unwrap();
+        (output.status.code(), unwrapped(&String::from_utf8_lossy(&output.stdout)))
+    };
+    wait_until("`doctor` names the files", TIMEOUT, || {
+        let (status, said) = run(&fleet, "doctor");
+        let losses =
+            ["d1 has lost files: log.db is missing", "files: snapshots.redb is missing", "log.db has been replaced"];
+        status == Some(1) && losses.iter().all(|loss| said.contains(loss))
+    });
+    wait_until("the metric shows the loss", TIMEOUT, || {
+        exchange(fleet.base + 1, "GET", "/metrics", b"", &[]).unwrap().body.contains("\nwardlock_data_dir_lost 1")
+    });
+    fleet.ok(&format!("backup save rescue.backup {}", fleet.at(1)));
+
+    for node in 1..=3 {
+        let (status, said) = run(&fleet, &format!("cluster can-stop {node}"));
+        assert!(status == Some(1) && said.contains(&format!("node {node} has lost files")), "{said}");
+        fleet.signal(node, Signal::TERM);
+        assert!(fleet.nodes.remove(&node).unwrap().wait().unwrap().success());
+        fleet.start(node, &format!("--join {} --data-dir new{node}", fleet.address(node % 3 + 1)));
+        fleet.wait_until_ready(node);
+        fleet.settle(node, 3);
+    }
+    assert_eq!(fleet.http(1, "GET", "/locks/held", &Value::Null).number("fencingToken"), token);
+    fleet.ok(&format!("cluster can-stop 1 --wait --timeout 1m {}", fleet.at(1)));
 }
 
 #[test]

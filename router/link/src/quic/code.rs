@@ -25,10 +25,12 @@ pub(super) enum CloseCode {
     Late = 8,
     /// The peer does not acknowledge anything.
     Silent = 9,
-    /// The peer is a second process with a node's number, or runs on an outdated copy of the node's data.
+    /// The peer is a second process with a node's number, or runs on a copy of the node's data, and is to stop.
     Duplicate = 20,
     /// The answer to a [probe](super::probe).
     Probed = 21,
+    /// The data of the two nodes have different histories, and this side cannot tell which one is the copy.
+    Diverged = 22,
 }
 
 /// Closes a connection with a code and a reason.

@@ -26,6 +26,7 @@ use wardlock_wire::{
 use super::{
     DialError, Shared,
     code::{self, CloseCode},
+    duplicates,
     hello::Handshake,
     lane::{self, Outgoing},
     peer_timeout::PeerTimeout,
@@ -227,7 +228,9 @@ impl Connection {
                 self.pending.settle(id, result.map_err(Into::into));
                 Ok(())
             }
-            Message::Hello(_) | Message::Greeting(..) | Message::NodeHello(..) => Err("a second hello"),
+            Message::Hello(_) | Message::Greeting(..) | Message::NodeHello(..) | Message::NodeHelloV2(..) => {
+                Err("a second hello")
+            }
         }
     }
 }
@@ -282,7 +285,7 @@ async fn run(shared: Arc<Shared>, connection: Arc<Connection>, urgent: RecvStrea
     expiry.abort();
     tracing::debug!(peer = ?connection.peer, %ended, "a connection has ended");
     if let Some(node) = connection.peer.node {
-        shared.duplicates.note_close(node, &connection.quic);
+        duplicates::note_close(&shared, node, &connection.quic);
     }
     // Readers end by themselves once they have delivered what had arrived.
     let delivered = async { while readers.join_next().await.is_some() {} };

@@ -3,6 +3,8 @@
 //! The dialer sends first, on its urgent stream. The acceptor answers only a hello that it accepts. So a dialer that
 //! gets a hello is connected, and one that is refused learns why.
 
+use std::collections::BTreeMap;
+
 use bytes::BytesMut;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, crypto::rustls::HandshakeData};
 use rustls_pki_types::CertificateDer;
@@ -10,9 +12,9 @@ use tokio::io::AsyncReadExt;
 use wardlock_placement::{Level, Lineage, NodeId};
 use wardlock_protocol::Name;
 use wardlock_wire::{
-    ANY_CLUSTER, Hello, Lane, Starts, VERSION,
+    ANY_CLUSTER, Hello, Lane, VERSION,
     frame::{self, Decoder},
-    internal::Message,
+    internal::{History, Message},
 };
 
 use super::{
@@ -65,13 +67,13 @@ pub(super) fn level(connection: &Connection) -> Level {
 struct Greeting {
     hello: Hello,
     lineage: Option<Lineage>,
-    starts: Option<Starts>,
+    history: Option<History>,
 }
 
 /// Exchanges hellos with a node that this side dialed.
 pub(super) async fn dialed(connection: &Connection, own: &Shared, node: NodeId) -> Result<Handshake, DialError> {
     let sending = send_hello(connection, own, Some(node)).await?;
-    let read = read_hello(connection, own).await.inspect_err(|_| own.duplicates.note_close(node, connection));
+    let read = read_hello(connection, own).await.inspect_err(|_| duplicates::note_close(own, node, connection));
     let (greeting, receiving, buffer) = read?;
     let (hello, lineage) = check(connection, greeting, own, Some(node)).await?;
     Ok(Handshake { hello, level: level(connection), lineage, sending, receiving, buffer })
@@ -90,14 +92,20 @@ pub(super) async fn accepted(
 }
 
 async fn send_hello(connection: &Connection, own: &Shared, to: Option<NodeId>) -> Result<SendStream, DialError> {
+    // A process that has been refused as a copy must not join other nodes while it shuts down.
+    if own.duplicates.refusal.borrow().is_some() {
+        return Err(DialError::Stopping);
+    }
     let mut stream = connection.open_uni().await.map_err(DialError::from)?;
     let _ = stream.set_priority(lane::priority(Lane::Urgent));
     let mut bytes = BytesMut::from(&[Lane::Urgent as u8][..]);
     let (hello, lineage) = (own.hello.clone(), own.restriction().map(|(lineage, _)| lineage));
-    let starts = own.duplicates.own().clone();
-    let hello = match (lineage, starts) {
-        (_, Some(starts)) if to.is_some() && level(connection) >= Level::HEALTH => {
-            Message::NodeHello(hello, lineage, Box::new(starts))
+    let hello = match (lineage, to.and_then(|to| own.duplicates.history(to))) {
+        (_, Some(history)) if level(connection) >= Level::PREFERENCE => {
+            Message::NodeHelloV2(hello, lineage, Box::new(history))
+        }
+        (_, Some(history)) if level(connection) >= Level::HEALTH => {
+            Message::NodeHello(hello, lineage, Box::new(history.starts))
         }
         (Some(lineage), _) if level(connection) > Level::FIRST => Message::Greeting(hello, lineage),
         _ => Message::Hello(hello),
@@ -129,7 +137,10 @@ async fn read_hello(connection: &Connection, own: &Shared) -> Result<(Greeting, 
         let greeting = match decoder.decode(&mut buffer) {
             Ok(Some(Message::Hello(hello))) => Some((hello, None, None)),
             Ok(Some(Message::Greeting(hello, lineage))) => Some((hello, Some(lineage), None)),
-            Ok(Some(Message::NodeHello(hello, lineage, starts))) => Some((hello, lineage, Some(*starts))),
+            Ok(Some(Message::NodeHello(hello, lineage, starts))) => {
+                Some((hello, lineage, Some(History { starts: *starts, idle: None, seen: BTreeMap::new() })))
+            }
+            Ok(Some(Message::NodeHelloV2(hello, lineage, history))) => Some((hello, lineage, Some(*history))),
             Ok(Some(_)) => {
                 let why = "the first message is not a hello".into();
                 return Err(refuse(connection, Unacceptable(CloseCode::Protocol, why)));
@@ -137,8 +148,8 @@ async fn read_hello(connection: &Connection, own: &Shared) -> Result<(Greeting, 
             Ok(None) => None,
             Err(error) => return Err(refuse(connection, Unacceptable(CloseCode::Protocol, error.to_string()))),
         };
-        if let Some((hello, lineage, starts)) = greeting {
-            return Ok((Greeting { hello, lineage, starts }, stream, buffer));
+        if let Some((hello, lineage, history)) = greeting {
+            return Ok((Greeting { hello, lineage, history }, stream, buffer));
         }
         match stream.read_buf(&mut buffer).await {
             Ok(0) => {
@@ -153,7 +164,7 @@ async fn read_hello(connection: &Connection, own: &Shared) -> Result<(Greeting, 
 
 async fn check(
     connection: &Connection,
-    Greeting { hello, lineage, starts }: Greeting,
+    Greeting { hello, lineage, history }: Greeting,
     own: &Shared,
     node: Option<NodeId>,
 ) -> Result<(Hello, Option<Lineage>), DialError> {
@@ -161,7 +172,7 @@ async fn check(
     compare(&hello, &own.hello, node).map_err(refused)?;
     if let Some(node) = node.filter(|_| own.hello.node.is_some()) {
         admit(node, level(connection), lineage, own.restriction()).map_err(refused)?;
-        duplicates::admit(own, node, hello.boot, starts).await.map_err(refused)?;
+        duplicates::admit(own, node, hello.boot, level(connection), history).await.map_err(refused)?;
     }
     Ok((hello, lineage))
 }

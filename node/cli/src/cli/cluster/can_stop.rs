@@ -28,7 +28,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Check whether a node can be stopped without making a shard unavailable.
 ///
 /// Each shard on the node, and the placement group, must keep a majority of replicas that are running, caught up and
-/// connected, both before and after any move in progress. The check reserves nothing, so stop one node at a time.
+/// connected, both before and after any move in progress. A node whose data directory has been deleted does not count,
+/// and cannot stop itself. The check reserves nothing, so stop one node at a time.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Exit status: 0 the node can stop, 1 it cannot, 2 the cluster could not be checked or has no such node.
@@ -76,7 +77,12 @@ async fn decide(client: &Client, args: &CanStopArgs) -> Result<Objections, Failu
             let all = survey.nodes.keys().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
             return Err(Failure::usage(format!("the cluster has no node {}; its nodes are {all}", args.node)));
         }
-        let objections = objections(&survey, args.node);
+        let mut objections = objections(&survey, args.node);
+        // `--safe-stop` does not wait for this, because only a restart repairs such a node.
+        let own: Vec<GroupId> = survey.map().replicas_on(args.node).map(|(id, _)| id).collect();
+        if survey.has_lost_files(args.node) && !own.is_empty() {
+            objections.insert(lost_files(args.node), own);
+        }
         let is_last = !args.wait || deadline.is_some_and(|deadline| Instant::now() >= deadline);
         match survey.looks().next() {
             None if is_last => return Err(Failure::usage("no node is reachable")),
@@ -128,13 +134,20 @@ fn reasons(
     if !is_majority(others.len()) {
         return vec![format!("a majority needs node {node}, because there are fewer than 3 replicas")];
     }
-    let working = || others.iter().filter(|(_, state)| *state == ReplicaState::Working).map(|(node, _)| *node);
+    let is_fit =
+        |(node, state): &&(NodeId, ReplicaState)| *state == ReplicaState::Working && !survey.has_lost_files(*node);
+    let working = || others.iter().filter(is_fit).map(|(node, _)| *node);
     // The next leader must reach a majority. Its followers need not reach each other.
     if working().any(|leader| is_majority(working().filter(|follower| is_linked(leader, *follower)).count())) {
         return Vec::new();
     }
     let unfit = others.iter().filter_map(|(node, state)| Some(format!("node {node} {}", state.problem()?)));
+    let unsaved = others.iter().filter(|(node, _)| survey.has_lost_files(*node)).map(|(node, _)| lost_files(*node));
     let pairs = others.iter().flat_map(|(a, _)| others.iter().map(move |(b, _)| (*a, *b)));
     let cut = pairs.filter(|(a, b)| a < b && !is_linked(*a, *b));
-    unfit.chain(cut.map(|(a, b)| format!("the link between nodes {a} and {b} is broken"))).collect()
+    unfit.chain(unsaved).chain(cut.map(|(a, b)| format!("the link between nodes {a} and {b} is broken"))).collect()
+}
+
+fn lost_files(node: NodeId) -> String {
+    format!("node {node} has lost files of its data directory: see WardlockDataDirLost in RUNBOOKS.md")
 }

@@ -96,6 +96,12 @@ impl Survey {
         }
     }
 
+    /// Whether a node runs on files that have been deleted or replaced.
+    pub(in crate::cli) fn has_lost_files(&self, node: NodeId) -> bool {
+        let health = self.nodes.get(&node).and_then(|look| look.as_ref().ok()?.health());
+        health.is_some_and(|health| health.findings.iter().any(|finding| finding.code == "data-dir-lost"))
+    }
+
     /// The pairs of answering nodes of which the first cannot reach the second, each with the reason.
     pub(in crate::cli) fn broken_links(&self) -> BTreeMap<(NodeId, NodeId), String> {
         let mut broken = BTreeMap::new();
