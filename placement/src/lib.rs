@@ -56,6 +56,7 @@ pub mod map;
 pub mod plan;
 pub mod progress;
 pub mod reshape;
+mod risks;
 pub mod roster;
 pub mod routes;
 
@@ -78,9 +79,11 @@ pub mod internal {
         health::{Condition, HealthRecord, Symptom, Thresholds, Trouble},
         plan::{
             constraints::{Constraints, plan_within},
+            forecast::forecast,
             place::{assignments, lead},
             version::{HeldBack, finalize},
         },
         progress::within::progress_within,
+        risks::{Outage, Risks},
     };
 }

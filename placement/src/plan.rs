@@ -21,6 +21,7 @@
 
 mod balance;
 pub(crate) mod constraints;
+pub(crate) mod forecast;
 pub(crate) mod members;
 pub(crate) mod moves;
 mod orders;

@@ -20,6 +20,7 @@ mod cluster;
 mod command_line;
 mod completions;
 mod config;
+mod confirm;
 pub mod connect;
 mod console;
 mod doctor;

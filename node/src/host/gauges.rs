@@ -4,7 +4,10 @@ use std::{sync::PoisonError, time::Duration};
 
 use wardlock_link::Replier;
 use wardlock_machine::{Health, Machine, Usage, UsageScan};
-use wardlock_placement::{PLACEMENT, ShardMap};
+use wardlock_placement::{
+    PLACEMENT, ShardMap,
+    internal::{Outage, Risks},
+};
 use wardlock_wire::internal::Response;
 
 use super::{Host, comparison, conditions, context::Context, culprits};
@@ -36,6 +39,7 @@ impl Host {
         sample_shard(sample, &Machine::new(), Machine::new().usage(), None, now);
         sample.max("wardlock_shards", &[], map.groups.len() as f64);
         sample.min("wardlock_cluster_level", &[], map.roster.level.0.into());
+        sample_risks(sample, &map);
         let present = self.cx.gate.present();
         let (version, mode) =
             present.map(|present| (present.rules.policy.version, present.rules.policy.mode)).unwrap_or_default();
@@ -99,6 +103,14 @@ impl Host {
         sample.max("wardlock_shard_replicas", &[shard, ("state", "present")], present as f64);
         leads
     }
+}
+
+/// Adds the shards that one failure would stop. A cluster that is too small to survive any reports none.
+fn sample_risks(sample: &mut Sample, map: &ShardMap) {
+    let risks = if Risks::are_avoidable(map) { Risks::of(map) } else { Risks::default() };
+    let (nodes, zones) = (risks.groups(Outage::is_node), risks.groups(|outage| !outage.is_node()));
+    sample.max("wardlock_shards_at_risk", &[("failure", "node")], nodes.len() as f64);
+    sample.max("wardlock_shards_at_risk", &[("failure", "zone")], zones.len() as f64);
 }
 
 /// Adds the contents of a shard that this node leads.

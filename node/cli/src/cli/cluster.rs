@@ -5,6 +5,7 @@ mod clients;
 mod compare;
 pub(super) mod members;
 pub(super) mod recover;
+pub(super) mod risks;
 pub(super) mod survey;
 
 use std::process::ExitCode;

@@ -43,7 +43,7 @@ const PAGES: usize = 10;
 /// Check the cluster for problems, and explain how to fix them.
 ///
 /// Checks nodes and the links between them, shards, replica moves, leader balance, limits, disks, certificates and
-/// clocks, and reports failed backups and what the alerts would. It also finds deadlocks, queues that do not move,
+/// clocks, and reports failed backups, single points of failure and what the alerts would. It also finds deadlocks, queues that do not move,
 /// sessions that nearly expired because their client paused, and contended locks that such sessions hold. It also shows the
 /// round trips and fsync times that the nodes see; `--output json` has those of each node.
 ///

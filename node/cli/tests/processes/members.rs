@@ -36,6 +36,26 @@ fn a_mistake_at_a_join_gets_a_message_and_changes_nothing() {
 }
 
 #[test]
+fn a_script_that_adds_a_single_point_of_failure_is_warned_and_goes_on() {
+    let fleet = Fleet::of(3);
+    let run = |words: &str| fleet.command(&format!("{words} {}", fleet.at(1))).output().unwrap();
+    let has_finding = || {
+        let report: Value = serde_json::from_slice(&run("doctor -o json").stdout).unwrap();
+        report["findings"].as_array().unwrap().iter().any(|finding| finding["code"] == "single-point-of-failure")
+    };
+    assert!(!has_finding());
+    for (words, warns) in [("cluster replicas 1", true), ("cluster replicas 1 --yes", false)] {
+        let output = run(words);
+        let has_warned =
+            String::from_utf8_lossy(&output.stderr).contains("warning: after this change, the loss of node");
+        assert_eq!((output.status.success(), has_warned), (true, warns), "{words}: {output:?}");
+        assert!(has_finding());
+    }
+    assert!(run("cluster replicas 3").status.success());
+    assert!(!has_finding());
+}
+
+#[test]
 fn a_dead_node_is_replaced_over_http_and_stays_out_until_its_number_is_freed() {
     let mut fleet = Fleet::of(3);
     let token = fleet.token(1, "kept");

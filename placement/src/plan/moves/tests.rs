@@ -6,8 +6,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    Declined, HashKey, Membership, Order, Placement, Progress, REPLACE_AFTER, Step, internal::plan_within, obey,
-    reshape,
+    Declined, HashKey, Membership, Order, Placement, Progress, REPLACE_AFTER, Step,
+    internal::{Outage, Risks, forecast, plan_within},
+    obey, reshape,
 };
 
 /// A cluster in which each plan and each step of a leader succeeds.
@@ -395,4 +396,59 @@ proptest! {
             prop_assert!(bytes <= *budget, "invariant 5: node {node} has {bytes} bytes");
         }
     }
+}
+
+/// Nodes 1, 2 and so on, in these zones.
+fn in_zones(zones: &[Option<u32>]) -> World {
+    let mut world = World::found(3, 4);
+    (1..).zip(zones).for_each(|(node, zone)| world.start(node, 1, *zone));
+    world.settle();
+    world
+}
+
+fn in_words(risks: &Risks) -> Vec<String> {
+    risks.0.iter().map(|(outage, groups)| format!("{outage}: {}", groups.len())).collect()
+}
+
+/// Executes an order, checks its forecast against the result, and returns the risks that it has added.
+fn added_risks(world: &mut World, order: Order) -> Vec<String> {
+    let (before, expected) = (Risks::of(world.map()), Risks::of(&forecast(world.map(), Some(order)).unwrap()));
+    world.order(order).unwrap();
+    world.settle();
+    assert_eq!(Risks::of(world.map()).groups(|_| true), expected.groups(|_| true), "{order:?}");
+    in_words(&expected.worse_than(&before))
+}
+
+#[test]
+fn a_zone_is_a_risk_if_it_has_half_of_a_groups_voters_and_is_not_the_only_one() {
+    let risks = |zones: &[Option<u32>]| in_words(&Risks::of(in_zones(zones).map()));
+    for safe in [&[None; 3][..], &[Some(1); 3], &[1, 2, 3].map(Some), &[1, 1, 2, 3].map(Some), &[Some(1), None, None]] {
+        assert_eq!(risks(safe), [""; 0], "{safe:?}");
+    }
+    assert_eq!(risks(&[1, 1, 2].map(Some)), [r#"zone "rack-1": 5"#]);
+    assert_eq!(risks(&[1, 1, 1, 2, 3].map(Some)), [r#"zone "rack-1": 1"#], "the placement group has five voters");
+}
+
+#[test]
+fn the_forecast_names_the_risks_that_an_order_adds() {
+    let replace = Order::SetState { node: NodeId(3), state: NodeState::Leaving { successor: Some(NodeId(4)) } };
+    let drain = |node| Order::SetState { node: NodeId(node), state: NodeState::Draining };
+    let (lopsided, even) = ([1, 2, 3, 1].map(Some), [1, 2, 3, 3].map(Some));
+    for order in [replace, drain(3)] {
+        assert_eq!(added_risks(&mut in_zones(&lopsided), order), [r#"zone "rack-1": 5"#]);
+        assert_eq!(added_risks(&mut in_zones(&even), order), [""; 0]);
+        assert_eq!(added_risks(&mut in_zones(&[None; 4]), order), [""; 0]);
+    }
+
+    let world = in_zones(&lopsided);
+    let to = if world.nodes(1).contains(&1) { NodeId(4) } else { NodeId(1) };
+    let moved = forecast(world.map(), Some(Order::Move { group: GroupId(1), from: NodeId(3), to })).unwrap();
+    assert_eq!(in_words(&Risks::of(&moved)), [r#"zone "rack-1": 1"#]);
+
+    let world = &mut in_zones(&[None; 3]);
+    assert_eq!(forecast(world.map(), Some(drain(3))), None, "too few nodes would be left");
+    assert_eq!(added_risks(world, Order::Aim { replicas: 2 }).len(), 3, "either of two replicas stops its shard");
+    assert_eq!(added_risks(world, Order::Aim { replicas: 1 }), [""; 0]);
+    assert_eq!(added_risks(world, drain(3)).len(), 1, "the placement group shrinks to one voter");
+    assert_eq!(Risks::of(world.map()).groups(Outage::is_node).len(), 5);
 }

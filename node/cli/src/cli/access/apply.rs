@@ -24,7 +24,7 @@ use super::{
     report,
 };
 use crate::{
-    cli::{connect::TIMEOUT, text_file},
+    cli::{confirm, connect::TIMEOUT, text_file},
     common::{
         failure::Failure,
         output::{self, Format, printable},
@@ -57,13 +57,7 @@ impl Consent {
                 "nothing was changed: add the missing rules, or pass --yes to deny these callers",
             ));
         }
-        output::complain("Deny these callers? [y/N] ");
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer).map_err(Failure::error)?;
-        match answer.trim().to_lowercase().as_str() {
-            "y" | "yes" => Ok(true),
-            _ => Err(Failure::error("nothing was changed")),
-        }
+        confirm::ask("Deny these callers?").map(|()| true)
     }
 }
 

@@ -18,6 +18,7 @@ use self::difference::{Change, Difference};
 use super::{Input, count};
 use crate::{
     cli::{
+        confirm,
         connect::{Server, TIMEOUT},
         status_line::with_status_line,
         view,
@@ -136,13 +137,7 @@ fn confirm(args: &ApplyArgs, changes: usize) -> Result<(), Failure> {
     if args.yes || !io::stdin().is_terminal() {
         return Ok(());
     }
-    output::complain(&format!("Change {}? [y/N] ", count(changes as u64, "path")));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(Failure::error)?;
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::error("nothing was changed")),
-    }
+    confirm::ask(&format!("Change {}?", count(changes as u64, "path")))
 }
 
 /// Writes the changes, each only if its path still has the version that was shown.

@@ -11,7 +11,7 @@ use wardlock_client::{Client, Error};
 use wardlock_placement::{GroupId, MoveProgress, NodeId, NodeState, Order, Progress, limits};
 use wardlock_router::http::MovesDoc;
 
-use super::survey::Survey;
+use super::{risks, survey::Survey};
 use crate::{
     cli::{
         args,
@@ -40,13 +40,15 @@ pub(in crate::cli) enum MembersCommand {
         /// Node number.
         node: NodeId,
         #[command(flatten)]
-        waiting: Waiting,
+        options: Options,
     },
     /// Let a drained node take replicas again, or allow the number of a removed node to be reused.
     #[command(after_help = "Example:\n  wardlock cluster activate 2")]
     Activate {
         /// Node number.
         node: NodeId,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Move all replicas off a node, running or not, and remove it from the cluster. Its process then exits.
     #[command(after_help = "Example:\n  wardlock cluster remove 2")]
@@ -54,7 +56,7 @@ pub(in crate::cli) enum MembersCommand {
         /// Node number.
         node: NodeId,
         #[command(flatten)]
-        waiting: Waiting,
+        options: Options,
     },
     /// Move the replicas of a node to another that has joined, then remove the old node.
     #[command(after_help = "Example:\n  wardlock cluster replace 2 --with 4")]
@@ -65,7 +67,7 @@ pub(in crate::cli) enum MembersCommand {
         #[arg(long, value_name = "NODE")]
         with: NodeId,
         #[command(flatten)]
-        waiting: Waiting,
+        options: Options,
     },
     /// Move one replica of a shard. After five minutes, rebalancing may move it again.
     #[command(after_help = "Example:\n  wardlock cluster move 11 --from 2 --to 4")]
@@ -79,7 +81,7 @@ pub(in crate::cli) enum MembersCommand {
         #[arg(long, value_name = "NODE")]
         to: NodeId,
         #[command(flatten)]
-        waiting: Waiting,
+        options: Options,
     },
     /// Set the number of replicas per shard. Shards have fewer until the cluster has enough nodes.
     #[command(after_help = "Example:\n  wardlock cluster replicas 5")]
@@ -88,7 +90,7 @@ pub(in crate::cli) enum MembersCommand {
         #[arg(value_parser = clap::value_parser!(u8).range(1..=limits::REPLICAS as i64))]
         replicas: u8,
         #[command(flatten)]
-        waiting: Waiting,
+        options: Options,
     },
     /// List the replica moves in progress, and what each is waiting for.
     #[command(after_help = "Example:\n  wardlock cluster moves -o json")]
@@ -106,10 +108,19 @@ pub(in crate::cli) enum MembersCommand {
 }
 
 #[derive(Args, Clone, Copy, Debug)]
-pub(in crate::cli) struct Waiting {
+pub(in crate::cli) struct Options {
     /// Return as soon as the change is committed. The cluster completes it either way, even after Ctrl-C.
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(in crate::cli) struct Consent {
+    /// Do not ask for confirmation, even if the loss of one node or zone would stop more shards afterwards.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 pub(super) async fn run(server: &Server, command: MembersCommand) -> Result<ExitCode, Failure> {
@@ -119,15 +130,17 @@ pub(super) async fn run(server: &Server, command: MembersCommand) -> Result<Exit
         _ => server.connect().await?,
     };
     let set = |node, state| Order::SetState { node, state };
-    let (order, Waiting { no_wait }) = match command {
-        MembersCommand::Drain { node, waiting } => (set(node, NodeState::Draining), waiting),
-        MembersCommand::Activate { node } => (set(node, NodeState::Active), Waiting { no_wait: false }),
-        MembersCommand::Remove { node, waiting } => (set(node, NodeState::Leaving { successor: None }), waiting),
-        MembersCommand::Replace { node, with, waiting } => {
-            (set(node, NodeState::Leaving { successor: Some(with) }), waiting)
+    let (order, Options { no_wait, consent }) = match command {
+        MembersCommand::Drain { node, options } => (set(node, NodeState::Draining), options),
+        MembersCommand::Activate { node, consent } => {
+            (set(node, NodeState::Active), Options { no_wait: false, consent })
         }
-        MembersCommand::Move { shard, from, to, waiting } => (Order::Move { group: shard, from, to }, waiting),
-        MembersCommand::Replicas { replicas, waiting } => (Order::Aim { replicas }, waiting),
+        MembersCommand::Remove { node, options } => (set(node, NodeState::Leaving { successor: None }), options),
+        MembersCommand::Replace { node, with, options } => {
+            (set(node, NodeState::Leaving { successor: Some(with) }), options)
+        }
+        MembersCommand::Move { shard, from, to, options } => (Order::Move { group: shard, from, to }, options),
+        MembersCommand::Replicas { replicas, options } => (Order::Aim { replicas }, options),
         MembersCommand::Moves => {
             let progress = client.admin().membership(TIMEOUT).await.map_err(Failure::error)?;
             let lines = describe(&progress);
@@ -141,6 +154,7 @@ pub(super) async fn run(server: &Server, command: MembersCommand) -> Result<Exit
             return wait(client, nodes, timeout.and_then(|timeout| started.checked_add(timeout)), format).await;
         }
     };
+    risks::check(&client.raw().shard_map(), order, consent.yes)?;
     let began = Instant::now();
     let progress = client.admin().change_membership(order, TIMEOUT).await.map_err(Failure::error)?;
     if no_wait {

@@ -4,6 +4,7 @@ mod leaders;
 mod members;
 mod replicas;
 mod reported;
+mod risks;
 mod waits;
 
 use std::{
@@ -45,6 +46,7 @@ pub(super) fn diagnose(observed: &Observations) -> Diagnosis {
         members::check,
         reported::findings,
         replicas::readiness,
+        risks::check,
         disks,
         reported::limits,
         certificates,

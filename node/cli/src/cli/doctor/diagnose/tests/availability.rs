@@ -130,3 +130,43 @@ fn a_safe_stop_does_not_wait_for_a_majority_that_it_cannot_save() {
     [2, 3].into_iter().for_each(|node| scene.change(node, |status| status.groups.clear()));
     assert!(matches!([scene.verdict(1), scene.verdict(2)], [Verdict::Futile(_), Verdict::Safe]));
 }
+
+#[test]
+fn a_node_without_its_files_keeps_the_others_from_stopping_and_may_take_its_own_turn() {
+    let mut scene = healthy();
+    scene.announce(3, "data-dir-lost");
+    let [first, second, third] = scene.objections();
+    assert!(first.starts_with("node 3 has lost files") && first == second && third.is_empty(), "{first}");
+    assert!(matches!(scene.verdict(1), Verdict::Wait(_)));
+    assert_eq!(scene.verdict(3), Verdict::Safe);
+}
+
+#[test]
+fn a_single_point_of_failure_is_a_finding_unless_the_cluster_is_too_small_or_removes_it() {
+    let whats = |findings: Vec<Finding>| Vec::from_iter(findings.into_iter().map(|finding| finding.what));
+    let mut scene = healthy();
+    for (node, zone) in scene.map.nodes.values_mut().zip(["a", "b", "a"]) {
+        node.domain = Some(zone.to_owned());
+    }
+    let expected = r#"the loss of zone "a" would stop the placement group and shards 1, 2, 3, 4, 5, 6"#;
+    assert_eq!(whats(scene.diagnosis().findings), [expected]);
+
+    let shrunk = |aim| {
+        let mut scene = healthy();
+        scene.map.groups.get_mut(&GroupId(3)).unwrap().replicas.truncate(1);
+        scene.map.roster.aim = aim;
+        scene.map.roster.births = scene.map.nodes.keys().map(|node| (*node, Birth(1))).collect();
+        scene
+    };
+    let expected = ["the loss of node 1 would stop shard 3"];
+    assert_eq!(whats(shrunk(None).diagnosis().findings), expected);
+    let growing = shrunk(Some(3)).diagnosis();
+    assert_eq!(whats(growing.notes), expected);
+    assert_eq!(growing.findings, []);
+
+    let mut scene = shrunk(None);
+    scene.map.nodes.remove(&NodeId(3));
+    let small = scene.diagnosis();
+    assert_eq!(whats(small.notes), expected);
+    assert!(small.findings.iter().all(|finding| finding.code != "single-point-of-failure"));
+}
