@@ -338,6 +338,28 @@ tests:
       - {eval_time: 11m, expr: *fired, exp_samples: []}
       - {eval_time: 12m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDiskFull"}', value: 1}]}
 
+  - name: a data directory is deleted under its node
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_data_dir_lost{job="wardlock", cluster="c", instance="n1"}'
+        values: 0x39 1x20
+    promql_expr_test:
+      - {eval_time: 9m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 10m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockDataDirLost"}', value: 1}]}
+
+  - name: shards depend on one node while they grow, and later on one zone for good
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_shards_at_risk{job="wardlock", cluster="c", instance="n1", failure="node"}'
+        values: 7x39 0x80
+      - series: 'wardlock_shards_at_risk{job="wardlock", cluster="c", instance="n1", failure="zone"}'
+        values: 0x39 7x80
+    promql_expr_test:
+      - {eval_time: 24m45s, expr: *fired, exp_samples: []}
+      - {eval_time: 25m, expr: *fired, exp_samples: [{labels: '{alertname="WardlockSinglePointOfFailure"}', value: 1}]}
+
   - name: scheduled backups stop on one node, go on on the second, and are off on the third
     interval: 15s
     input_series:

@@ -242,6 +242,21 @@ def little_space(cluster):
     cluster.restart(1, "--disk-low-mark-mib", str(shutil.disk_usage(cluster.folder).free // 3 >> 20))
 
 
+@fault("DataDirLost", culprit="node=1;")
+def moved_log(cluster):
+    log = next(cluster.folder.rglob("log.db"))
+    moved = log.rename(log.with_name("moved.db"))
+    yield
+    moved.rename(log)
+
+
+@fault("SinglePointOfFailure", nodes=3, culprit="failure=node;")
+def single_replicas(cluster):
+    cluster.command("cluster", "replicas", 1)
+    yield
+    cluster.command("cluster", "replicas", 3)
+
+
 @fault("MemoryFull", "RequestsFail", culprit="node=1;")
 def leaked_memory(cluster):
     cluster.restart(1, "--memory-budget-mib", "8")

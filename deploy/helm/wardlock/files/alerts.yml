@@ -193,6 +193,24 @@ groups:
           node: *node
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdiskfull
 
+      # The node works until it stops, and nothing else shows that its data would then be gone.
+      - alert: WardlockDataDirLost
+        expr: wardlock_data_dir_lost == 1
+        labels: {severity: page}
+        annotations:
+          summary: "The data directory of {{ $labels.instance }} of {{ $labels.cluster }} has lost files: restart no node"
+          node: *node
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockdatadirlost
+
+      # The moves after a node has joined take minutes. A node that is cut off may have an old shard map.
+      - alert: WardlockSinglePointOfFailure
+        expr: min by (cluster, failure) (wardlock_shards_at_risk) > 0
+        for: 15m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.cluster }} would not survive the loss of one {{ $labels.failure }}"
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlocksinglepointoffailure
+
       # A leak fills the last fifth quickly, and then every client is refused.
       - alert: WardlockMemoryFull
         expr: wardlock_memory_used_bytes / wardlock_memory_budget_bytes >= 0.8
