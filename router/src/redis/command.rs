@@ -141,7 +141,8 @@ pub(super) fn name(key: &[u8]) -> Result<Name, Reply> {
 pub(super) fn database(number: &[u8]) -> Result<(), Reply> {
     match integer(number)? {
         0 => Ok(()),
-        _ => Err(unsupported("there is only database 0, so use a key prefix instead")),
+        // With this code a program that uses phpredis goes on in database 0, where its locks still exclude each other.
+        _ => Err(Reply::error(format_args!("there is only database 0, so use a key prefix instead; {PURPOSE}"))),
     }
 }
 

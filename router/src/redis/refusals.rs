@@ -69,6 +69,7 @@ impl Subject {
     fn is_unsupported(&self, error: &str) -> bool {
         match self {
             Subject::Command(name) if error.starts_with("ERR unknown command") => !unknown::is_probe(name),
+            Subject::Command(name) if name == "SELECT" => true,
             _ => error.starts_with(REFUSED),
         }
     }

@@ -22,9 +22,10 @@ use crate::{
 };
 
 const CLUSTER: &str = "production";
-/// The interval of the shipped `prometheus.yml`, and what Grafana makes of it for `$__rate_interval`.
+/// The interval of the shipped `prometheus.yml`.
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(15);
-const RATE_INTERVAL: &str = "1m";
+/// Grafana's `$__rate_interval` for the dashboards' queries, which assume a scrape each minute.
+const RATE_INTERVAL: &str = "4m";
 /// The panel of the overview whose first query shows the requests that the cluster did not serve.
 const FAILURES_PANEL: &str = "Refused and failed requests";
 /// A page that is pending has fired or ended within this time.
