@@ -23,6 +23,7 @@ pub(super) const PURPOSE: &str = "this is Wardlock, which serves locks over the 
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 pub(super) const TOO_LONG: &str = "invalid expire time: the maximum is 24 hours";
+pub(super) const ONE_DATABASE: &str = "there is only database 0, so use a key prefix instead";
 
 /// A checked command that does not concern its connection.
 pub(super) enum Command {
@@ -142,7 +143,7 @@ pub(super) fn database(number: &[u8]) -> Result<(), Reply> {
     match integer(number)? {
         0 => Ok(()),
         // With this code a program that uses phpredis goes on in database 0, where its locks still exclude each other.
-        _ => Err(Reply::error(format_args!("there is only database 0, so use a key prefix instead; {PURPOSE}"))),
+        _ => Err(Reply::error(format_args!("{ONE_DATABASE}; {PURPOSE}"))),
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use wardlock_protocol::{Name, limits};
 
 use super::{
-    command::lowercase,
+    command::{ONE_DATABASE, lowercase},
     resp::{self, REFUSED, Reply},
     scripts::{Scripts, sha1},
     unknown,
@@ -69,8 +69,7 @@ impl Subject {
     fn is_unsupported(&self, error: &str) -> bool {
         match self {
             Subject::Command(name) if error.starts_with("ERR unknown command") => !unknown::is_probe(name),
-            Subject::Command(name) if name == "SELECT" => true,
-            _ => error.starts_with(REFUSED),
+            _ => error.starts_with(REFUSED) || error.contains(ONE_DATABASE),
         }
     }
 }
