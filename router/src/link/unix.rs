@@ -27,7 +27,7 @@ use wardlock_wire::{
     Lane,
     access::{Credential, Proof},
     frame::{self, Decoder},
-    internal::{Body, Message, Refusal, legacy},
+    internal::{Body, Message, Refusal, RelayCall, legacy},
 };
 
 use super::{Transport, pending::Pending};
@@ -99,7 +99,7 @@ async fn forward(
     let to = NodeId(stream.read_u32().await?);
     let Message::Call { id, body } = read(&mut stream).await? else { return Ok(()) };
     let result = match legacy::read_call(body).on_behalf_of(credential) {
-        body @ (Body::For(..) | Body::Finish(..) | Body::Map { .. }) => transport.send(to, Lane::Client, body).await,
+        body @ (Body::For(..) | Body::Finish(..) | Body::Map { .. }) => call(transport, to, body).await,
         _ => Err(Refusal::NotAllowed("only nodes may send this".to_owned()).into()),
     };
     let result = result.map_err(|error| match error {
@@ -108,6 +108,26 @@ async fn forward(
         CallError::Lost => Refusal::OutcomeUnknown,
     });
     write(&mut stream, &Message::Reply { id, result: legacy::write_reply(result, LEVEL) }).await
+}
+
+/// Calls a node, through another one if this node has no connection to it.
+async fn call(transport: &dyn Transport, to: NodeId, body: Body) -> CallResult {
+    let direct = transport.send(to, Lane::Client, body.clone());
+    if matches!(direct.failure(), Some(CallError::NotSent(_)))
+        && transport.level(to).is_none()
+        && let Some(relayed) = RelayCall::of(body).map(|call| Body::Relay(to, call))
+    {
+        for relay in transport.connected() {
+            let reply = transport.send_borrowed(relay, Lane::Client, &relayed);
+            if reply.failure().is_none() {
+                match reply.await {
+                    Err(CallError::Refused(Refusal::Unreachable)) => {}
+                    answer => return answer,
+                }
+            }
+        }
+    }
+    direct.await
 }
 
 async fn read(stream: &mut UnixStream) -> io::Result<Message> {

@@ -11,9 +11,9 @@ use std::{
 };
 
 use tokio::time::{Instant, timeout_at};
-use wardlock_link::internal::{CallError, CallResult, PendingReply};
+use wardlock_link::internal::{CallResult, PendingReply};
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_wire::{Lane, internal::Refusal};
+use wardlock_wire::Lane;
 
 use super::{ShardRouter, detour::Detour, request::ShardRequest, route_table::RouteTable};
 use crate::clock::BootTime;
@@ -30,7 +30,7 @@ pub(super) struct Attempt {
     pub(super) is_overdue: bool,
     pub(super) sent: Option<BootTime>,
     reply: PendingReply,
-    detour: Option<Box<Detour>>,
+    pub(super) detour: Option<Box<Detour>>,
 }
 
 /// An attempt with its result, or with `None` if it is overdue.
@@ -143,20 +143,5 @@ impl ShardRouter {
     /// A closed client still cancels, releases and ends its sessions.
     pub(super) fn is_closed_for(&self, request: &ShardRequest) -> bool {
         self.closing.is_closed() && !request.finishes
-    }
-
-    /// Notes it if an attempt's relay has failed. Returns the result as a direct attempt would have it.
-    pub(super) fn check_relay(&self, attempt: &Attempt, answered: Option<CallResult>) -> Option<CallResult> {
-        match (answered, &attempt.detour) {
-            (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(detour)) => {
-                self.relays.failed(detour);
-                Some(Err(detour.not_sent.clone()))
-            }
-            (None, Some(detour)) => {
-                self.relays.failed(detour);
-                None
-            }
-            (answered, _) => answered,
-        }
     }
 }

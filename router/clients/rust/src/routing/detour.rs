@@ -10,16 +10,16 @@ use std::{
 
 use tokio::time::Instant;
 use wardlock_link::{
-    internal::{CallError, PendingReply},
+    internal::{CallError, CallResult, PendingReply},
     random,
 };
 use wardlock_placement::{NodeId, ShardMap};
 use wardlock_wire::{
     Lane,
-    internal::{Body, RelayCall},
+    internal::{Body, ClientCall, Refusal, RelayCall},
 };
 
-use super::Routing;
+use super::ShardRouter;
 
 /// A new client waits this long for its own connections before it calls through other nodes.
 const FIRST_DIAL: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ pub(super) struct Relays {
 /// The way of one call through another node.
 pub(super) struct Detour {
     /// The reason why it was not sent directly.
-    pub(super) not_sent: CallError,
+    not_sent: CallError,
     turn: usize,
 }
 
@@ -44,13 +44,37 @@ impl Relays {
         Relays { dialing_since: OnceLock::new(), turn: AtomicUsize::new(random::any::<u16>().into()) }
     }
 
+    /// Notes it if the relay of a call has failed. Returns the result as a direct call would have it.
+    pub(super) fn check(&self, detour: Option<&Detour>, answered: Option<CallResult>) -> Option<CallResult> {
+        match (answered, detour) {
+            (Some(Err(CallError::Refused(Refusal::Unreachable))), Some(detour)) => {
+                self.failed(detour);
+                Some(Err(detour.not_sent.clone()))
+            }
+            (None, Some(detour)) => {
+                self.failed(detour);
+                None
+            }
+            (answered, _) => answered,
+        }
+    }
+
     /// Lets the next calls try another node, unless a concurrent failure has done that.
-    pub(super) fn failed(&self, detour: &Detour) {
+    fn failed(&self, detour: &Detour) {
         let _ = self.turn.compare_exchange(detour.turn, detour.turn.wrapping_add(1), Relaxed, Relaxed);
     }
 }
 
-impl Routing {
+impl ShardRouter {
+    /// Calls a given node once, through another one if necessary. `None` if there is no result by the deadline.
+    pub(super) async fn call_node(&self, to: NodeId, body: &Body, deadline: Instant) -> Option<CallResult> {
+        let direct = self.dialer.send_borrowed(to, Lane::Client, body);
+        let Some((detour, reply)) = self.detour(&direct, self.routes().map(), to, Lane::Client, body, false) else {
+            return direct.by(deadline).await;
+        };
+        self.relays.check(Some(&*detour), reply.by(deadline).await)
+    }
+
     /// Sends a call through another node, if its `direct` attempt has found no connection to `to`.
     pub(super) fn detour(
         &self,
@@ -69,8 +93,12 @@ impl Routing {
         if self.dialer.connected().contains(&to) || self.dialer.rejection(to).is_some() {
             return None;
         }
-        let body = Body::Relay(to, RelayCall::of(body.clone())?);
-        let home = self.home.get().map(|(node, _)| node);
+        let (call, home) = (RelayCall::of(body.clone())?, self.home.get().map(|(node, _)| node));
+        // With these calls `wardlock doctor` finds the nodes that its host cannot reach. A node reports its links itself.
+        if home.is_none() && matches!(call.call(), ClientCall::Status | ClientCall::Health) {
+            return None;
+        }
+        let body = Body::Relay(to, call);
         let turn = self.relays.turn.load(Relaxed);
         let mut others = Vec::from_iter(map.nodes.keys().filter(|node| **node != to && Some(*node) != home));
         let first = turn.checked_rem(others.len())?;

@@ -1,7 +1,7 @@
-//! Tells a leader that this client cannot reach from a shard whose leader is changing. In both cases a call goes from
-//! replica to replica, so its last error alone does not show which it is.
+//! Tells a leader that this client cannot reach, or that cannot confirm its access rules, from a shard whose leader is
+//! changing. In all cases a call goes from replica to replica, so its last error alone does not show which it is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wardlock_link::internal::{CallError, CallResult};
 use wardlock_placement::{NodeId, ShardMap};
@@ -14,6 +14,8 @@ pub(crate) struct LeaderReach {
     named: Option<NodeId>,
     /// The nodes whose last attempt had no answer, each with its address and the reason.
     silent: BTreeMap<NodeId, String>,
+    /// The nodes whose last answer was [`Refusal::PolicyUnconfirmed`].
+    unconfirmed: BTreeSet<NodeId>,
 }
 
 impl LeaderReach {
@@ -25,6 +27,11 @@ impl LeaderReach {
             Some(Err(CallError::Lost)) => "the connection was lost",
             Some(answer) => {
                 self.silent.remove(&node);
+                if matches!(answer, Err(CallError::Refused(Refusal::PolicyUnconfirmed))) {
+                    self.unconfirmed.insert(node);
+                } else {
+                    self.unconfirmed.remove(&node);
+                }
                 self.named =
                     if let Err(CallError::Refused(Refusal::NotLeader { hint })) = answer { *hint } else { None };
                 return;
@@ -34,10 +41,16 @@ impl LeaderReach {
         self.silent.insert(node, format!("{address} ({why})"));
     }
 
-    /// Returns the reason for the call's failure, if it is that the leader cannot be reached.
+    /// Returns the reason for the call's failure, if it is one of those two.
     pub(crate) fn failure(&self) -> Option<String> {
         let leader = self.named?;
-        let at = self.silent.get(&leader)?;
-        Some(format!("node {leader} leads the shard, but this client cannot reach it at {at}"))
+        let why = match self.silent.get(&leader) {
+            Some(at) => format!("this client cannot reach it at {at}"),
+            None if self.unconfirmed.contains(&leader) => {
+                "cannot confirm that it has the newest access rules: run `wardlock doctor`".to_owned()
+            }
+            None => return None,
+        };
+        Some(format!("node {leader} leads the shard, but {why}"))
     }
 }

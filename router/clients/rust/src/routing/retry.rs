@@ -44,10 +44,7 @@ use wardlock_link::{
     random,
 };
 use wardlock_placement::{MapVersion, NodeId};
-use wardlock_wire::{
-    Lane,
-    internal::{Body, Op, Refusal, Response},
-};
+use wardlock_wire::internal::{Body, Op, Refusal, Response};
 
 use super::{
     ShardRouter,
@@ -229,7 +226,7 @@ impl ShardRouter {
                 }
                 continue;
             };
-            let answered = self.check_relay(&attempt, answered);
+            let answered = self.relays.check(attempt.detour.as_deref(), answered);
             let (routes, node) = (attempt.routes.clone(), attempt.node);
             if attempt.is_overdue || !request.server_wait().is_zero() && attempt.began.elapsed() > answer_timeout {
                 // The node accepted the call and held it, so earlier trouble is over.
@@ -490,8 +487,7 @@ impl ShardRouter {
         let mut call = RetryState::new(deadline, PAUSE_MAX, "the node does not answer");
         loop {
             self.closing.check()?;
-            let answered = self.dialer.send_borrowed(node, Lane::Client, &body).by(call.deadline).await;
-            call.last = match answered {
+            call.last = match self.call_node(node, &body, call.deadline).await {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(CallError::NotSent(why))) => Error::not_connected(why, self.dialer.rejection(node)),
                 Some(Err(CallError::Refused(refusal)))
