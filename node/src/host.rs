@@ -10,6 +10,7 @@
 //! | part | does |
 //! |---|---|
 //! | [`context`] | has the open groups, the shard map and the tasks; [`admission`] checks each call against the policy, and [`restrictions`] against the node's own limits |
+//! | [`detour`] | sends this node's reports around a broken link |
 //! | [`succession`] | decides about every transfer of a leadership, and hands all over when the node stops |
 //! | [`address_check`] | checks that other nodes can dial this one |
 //! | [`placement`] | plans moves, takes operators' orders and ends deadlocks, where this node leads the placement group |
@@ -41,6 +42,7 @@ mod conditions;
 mod context;
 pub(crate) mod culprits;
 mod delays;
+mod detour;
 mod dispatch;
 mod founding;
 mod gauges;

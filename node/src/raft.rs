@@ -15,6 +15,7 @@ pub mod followers;
 mod handle;
 mod hibernation;
 mod inbound;
+pub(crate) mod latency;
 mod liveness;
 mod members;
 pub mod network;

@@ -5,12 +5,15 @@
 //!
 //! # Invariants
 //! 1. A single slow report has no effect.
-//! 2. A node is avoided for being slow or unstable only if it stands out, because otherwise no other node is better.
+//! 2. A node comes to be avoided for being slow or unstable only if it stands out, because otherwise no other node is
+//!    better.
 //! 3. A node stays avoided for a while after its last symptom, and twice as long after each relapse. So a node that is
 //!    slow only while it leads does not get its leaderships back and forth.
+//! 4. A distant node stays avoided while it is distant. When the others need it for a majority, they report the same round
+//!    trip, but they are still nearer to the clients.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
@@ -121,6 +124,13 @@ impl History {
         delays.into_iter().nth_back(SLOW_REPORTS - 1).unwrap_or_default()
     }
 
+    /// The long round trip for which this node is avoided, unless that has since halved or ended (invariant 4).
+    fn still_distant(&self, threshold: Duration, now: Duration) -> Option<Symptom> {
+        let held = self.hold.filter(|hold| now < hold.until)?.symptom;
+        let round_trip = self.lasting(|condition| condition.round_trip);
+        matches!(held, Symptom::SlowNetwork(before) if round_trip >= threshold.max(before / 2)).then_some(held)
+    }
+
     fn interruptions(&self, now: Duration) -> usize {
         self.interruptions.iter().filter(|at| now.saturating_sub(**at) < INTERRUPTIONS_WITHIN).count()
     }
@@ -142,7 +152,9 @@ impl HealthRecord {
         history.reports.truncate(if history.is_fresh(now) { REPORTS - 1 } else { 0 });
         history.reports.push_front(condition);
         history.heard = now;
-        if let Some((symptom, true)) = self.symptom(node, now) {
+        let still_distant = history.still_distant(self.thresholds.latency, now);
+        let standing_out = self.symptom(node, now).filter(|(_, stands_out)| *stands_out).map(|(symptom, _)| symptom);
+        if let Some(symptom) = standing_out.or(still_distant) {
             self.avoid(node, symptom, now);
         }
     }
@@ -152,10 +164,15 @@ impl HealthRecord {
         self.nodes.retain(|node, _| is_member(*node));
     }
 
-    /// The longest commit in the last reports of the nodes that run.
-    pub fn longest_fsync(&self, now: Duration) -> Duration {
-        let last = self.nodes.values().filter(|history| history.is_fresh(now)).filter_map(|it| it.reports.front());
-        last.map(|condition| condition.fsync).max().unwrap_or_default()
+    /// The time of a commit in the last report of a node, if that is recent.
+    pub fn fsync(&self, node: NodeId, now: Duration) -> Option<Duration> {
+        let history = self.nodes.get(&node).filter(|history| history.is_fresh(now))?;
+        history.reports.front().map(|condition| condition.fsync)
+    }
+
+    /// The nodes that stand out now. Any other node serves better, even if it is still avoided (invariant 3).
+    pub fn outliers(&self, now: Duration) -> BTreeSet<NodeId> {
+        self.nodes.keys().copied().filter(|node| matches!(self.symptom(*node, now), Some((_, true)))).collect()
     }
 
     /// The nodes that have a symptom, or are still avoided because of one.
@@ -264,11 +281,25 @@ mod tests {
             assert_eq!(three.run(4, well, slow), 0);
             assert_eq!(three.run(1, well, slow), 1);
             assert_eq!(three.third(), Some(Trouble { symptom, is_present: true, is_avoided: true }));
+            assert_eq!(three.record.outliers(three.now), BTreeSet::from([NodeId(3)]));
+            assert_eq!(three.run(4, well, well), 4);
+            assert_eq!(three.record.outliers(three.now), BTreeSet::new());
 
             let mut three = Three::new();
             assert_eq!(three.run(20, slow, slow), 0);
             assert_eq!(three.third(), Some(Trouble { symptom, is_present: true, is_avoided: false }));
         }
+    }
+
+    #[test]
+    fn a_distant_node_stays_avoided_when_the_others_come_to_depend_on_it() {
+        let (mut three, well) = (Three::new(), Condition::default());
+        let distant = Condition { round_trip: 3 * SLOW, ..well };
+        three.run(5, well, distant);
+        assert_eq!(three.run(100, distant, distant), 100);
+        assert_eq!(three.record.outliers(three.now), BTreeSet::new());
+        let nearer = Condition { round_trip: SLOW, ..well };
+        assert_eq!(three.run(100, nearer, nearer), 17);
     }
 
     #[test]

@@ -8,14 +8,15 @@
 //! 1. [`Placement::apply`](crate::Placement::apply) accepts every logged step, if all are applied in order to the map
 //!    of the plan.
 //! 2. A transfer goes from the observed leader to a live node that has a replica of the group and is not known to be
-//!    unfit or avoided. Groups without an observed leader do not move. The placement group only leaves an avoided or
-//!    reluctant node.
+//!    unfit. Groups without an observed leader do not move. The placement group only leaves an avoided or reluctant
+//!    node.
 //! 3. A plan moves a group at most once, so its transfers do not depend on each other.
 //! 4. Repeating *plan, execute* ends. Then no node leads two groups more than another one to which leadership could
 //!    move, through other nodes if necessary. If the replicas allow all live nodes to be within one, they are. A partly
 //!    executed plan adds no imbalance. Avoided nodes do not count here: they lead only what no other node can.
 //! 5. A reluctant node leads only what no node can that is neither reluctant nor avoided. The reluctant nodes share that
 //!    as in invariant 4.
+//! 6. An avoided node gets a leadership only from a node whose trouble stands out now, and only if its own does not.
 //!
 //! [`moves`] has the invariants for replicas. Not done here: founding, because it needs randomness.
 
@@ -184,14 +185,21 @@ fn hosts(map: &ShardMap, goal: &Goal, observed: &Observed) -> Option<Vec<(NodeId
 }
 
 fn transfers(map: &ShardMap, observed: &Observed, constraints: &constraints::Constraints) -> Vec<Step> {
-    let constraints::Constraints { avoided, reluctant, .. } = constraints;
+    let constraints::Constraints { avoided, outliers, reluctant, .. } = constraints;
     let shunned = avoided | reluctant;
     let steps = transfers_among(map, observed, &(&observed.alive - &shunned), &shunned);
     if !steps.is_empty() {
         return steps;
     }
     // Whatever the shunned nodes still lead has no better place.
-    transfers_among(map, observed, &(&(&observed.alive & reluctant) - avoided), avoided)
+    let steps = transfers_among(map, observed, &(&(&observed.alive & reluctant) - avoided), avoided);
+    if !steps.is_empty() || outliers.is_empty() {
+        return steps;
+    }
+    // Invariant 6: avoided nodes take leaderships, but not for the balance.
+    let mut steps = transfers_among(map, observed, &(&observed.alive - outliers), outliers);
+    steps.retain(|step| matches!(step, Step::Transfer { from, .. } if outliers.contains(from)));
+    steps
 }
 
 /// Moves the leaderships of the `shunned` nodes to the `takers`, or else balances those among the takers.

@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use wardlock_machine::internal::*;
 use wardlock_node::disk::log::inspect::{self, RowRecord};
 use wardlock_placement::{
-    Change, GroupId, HashKey, MapVersion, Node, NodeId, Placement, ReplicaId, limits as placement_limits,
+    Change, GroupId, HashKey, Level, Lineage, MapVersion, Node, NodeId, Placement, ReplicaId,
+    limits as placement_limits,
 };
 use wardlock_wire::{
     ANY_CLUSTER, ClientCertificate, Finding, GroupStatus, Heat, Hello, IdleGroup, KeptAlive, Lane, LeaderAnswer,
@@ -17,7 +18,7 @@ use wardlock_wire::{
     access::{AccessCall, Credential, PolicySync, Proof},
     backup::{BackupAnswer, BackupCall, BackupId},
     frame::write,
-    internal::{Body, Comparison, Message, Op, Refusal, RelayCall, Response, Skipped, Witness},
+    internal::{Body, Comparison, Message, NodeCall, NodeMessage, Op, Refusal, RelayCall, Response, Skipped, Witness},
     policy::{Edit, RulesFile},
     raft::{Entry, LogPos, Members, Payload, RaftReply, RaftRequest, SnapshotMeta, Vote},
 };
@@ -106,6 +107,9 @@ fn all_messages() -> Vec<Message> {
     bodies.extend([shard(Op::KeepAlive { session }), change].map(|body| body.on_behalf_of(&credential.clone().into())));
     bodies.push(Body::PolicySync(PolicySync { known: 1, used: vec![[1; 6]] }));
     bodies.push(Body::ConditionV2 { condition: Default::default(), avoids_leadership: true });
+    let message = NodeMessage::PolicySync(PolicySync { known: 1, used: vec![[1; 6]] });
+    let call = Box::new(NodeCall { lineage: Lineage { founding: 7, incarnation: 1 }, level: Level::LATEST, message });
+    bodies.extend([Body::Forward(NodeId(1), call.clone()), Body::Forwarded(NodeId(2), call)]);
     let (from, to) = (ReplicaId(7), ReplicaId(8));
     let voter = wardlock_placement::Replica { id: to, node: NodeId(2) };
     let comparison = Comparison::skipped(group, [voter], Skipped::Behind);

@@ -80,6 +80,8 @@ impl Context {
             | Body::ConditionV2 { .. }
             | Body::Relayed(..)
             | Body::RelayClosed(_)
+            | Body::Forward(..)
+            | Body::Forwarded(..)
             | Body::Witnessed(..)
             | Body::Digest { .. }
             | Body::Compared(_)

@@ -19,13 +19,10 @@ use tokio::{sync::Notify, time::timeout};
 use wardlock_link::LogThrottle;
 use wardlock_machine::internal::{Command, history_bytes};
 use wardlock_placement::{GroupId, Level, NodeId, ShardMap};
-use wardlock_wire::{
-    Lane,
-    internal::{Body, MemoryReport},
-};
+use wardlock_wire::internal::{MemoryReport, NodeMessage};
 
 pub(super) use self::findings::finding;
-use super::{cluster_version, context::Context};
+use super::{cluster_version, context::Context, detour};
 use crate::{disk::locked, group::Group, memory::Ceiling};
 
 /// How often a node reports, and how often once any node is half full.
@@ -150,8 +147,8 @@ pub(super) fn set_ceilings(cx: &Context) -> BTreeMap<NodeId, Use> {
 
 fn send(cx: &Context, map: &ShardMap, report: MemoryReport) {
     for node in map.nodes.keys().filter(|node| **node != cx.parts.node) {
-        if cx.parts.transport.level(*node) >= Some(Level::BUDGET) {
-            drop(cx.parts.transport.send(*node, Lane::Urgent, Body::Memory(report.clone())));
+        if cx.parts.transport.level(*node).is_none_or(|level| level >= Level::BUDGET) {
+            detour::report(cx, *node, NodeMessage::Memory(report.clone()));
         }
     }
     note(cx, cx.parts.node, report);

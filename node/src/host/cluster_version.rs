@@ -9,7 +9,10 @@ use std::{sync::Mutex, time::Duration};
 use tokio::time::Instant;
 use wardlock_placement::{Change, Level, PLACEMENT};
 
-use super::context::{Context, leads};
+use super::{
+    context::{Context, leads},
+    detour,
+};
 use crate::disk::locked;
 
 /// How long requests wait for the version. After that they get an answer, though the version may still rise.
@@ -63,7 +66,7 @@ pub(super) async fn raise_if_wanted(cx: &Context) {
     }
 }
 
-/// A node without a connection may come back with an earlier release.
+/// A node that is not in contact may come back with an earlier release.
 fn all_nodes_read(cx: &Context, level: Level) -> bool {
-    cx.map().nodes.keys().all(|node| cx.parts.transport.level(*node) >= Some(level))
+    cx.map().nodes.keys().all(|node| detour::level(cx, *node) >= Some(level))
 }

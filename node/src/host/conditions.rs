@@ -17,11 +17,18 @@ use wardlock_placement::{
     Level, MapVersion, NodeId,
     internal::{Condition, HealthRecord, Thresholds},
 };
-use wardlock_wire::{Lane, internal::Body};
+use wardlock_wire::{
+    Lane,
+    internal::{Body, NodeMessage},
+};
 
 pub(super) use self::findings::findings;
-use super::{Parts, context::Context};
-use crate::{disk::locked, metrics::Sample, raft::timeouts::Latency};
+use super::{Parts, context::Context, detour::Detour};
+use crate::{
+    disk::locked,
+    metrics::Sample,
+    raft::latency::{Latencies, Latency},
+};
 
 /// How often a node reports.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -32,6 +39,8 @@ const NAP_MAX: Duration = Duration::from_millis(150);
 const ROUND_TRIPS: usize = 8;
 /// How long a round trip may take, and how long those of a silent node count.
 const SILENCE: Duration = Duration::from_secs(5);
+/// The cheapest call that nodes of every level answer.
+const PROBE: Body = Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 };
 
 /// The knowledge about all nodes.
 pub(super) struct Conditions(Mutex<Known>);
@@ -51,13 +60,22 @@ struct Link {
     round_trips: VecDeque<Duration>,
     answered: Option<Instant>,
     /// Whether the last report had no answer.
-    has_failed: bool,
+    is_unanswered: bool,
     is_waiting: bool,
 }
 
 impl Link {
     fn is_fresh(&self) -> bool {
         self.answered.is_some_and(|at| at.elapsed() < SILENCE)
+    }
+
+    fn answers(&self) -> bool {
+        self.is_fresh() && !self.is_unanswered
+    }
+
+    /// A node that has never answered is still starting.
+    fn has_failed(&self) -> bool {
+        self.is_unanswered && self.answered.is_some()
     }
 
     /// Whether the last round trip has exceeded the shortest recent one by more than `limit`.
@@ -83,9 +101,22 @@ impl Known {
         times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    fn latency(&self, now: Duration) -> Latency {
+    /// Gives the timeouts the latency of each node. An exchange outside a group may be with any node, but it waits only
+    /// for the disks of a majority.
+    fn publish_latency(&self, cx: &Context) {
+        let now = cx.parts.clock.now();
+        let of_node = |(node, round_trip): (NodeId, Duration)| {
+            (node, Latency { round_trip, fsync: self.record.fsync(node, now).unwrap_or_default() })
+        };
+        let answering = self.links.iter().filter(|(_, link)| link.answers());
+        let round_trips = answering.filter_map(|(node, link)| Some((*node, link.usual_maximum()?)));
+        let latencies = Latencies(round_trips.chain([(cx.parts.node, Duration::ZERO)]).map(of_node).collect());
+        let mut fsyncs = Vec::from_iter(latencies.0.values().map(|latency| latency.fsync));
+        fsyncs.sort_unstable();
+        let members = self.links.len() + 1;
+        let fsync = fsyncs.get(members / 2).or(fsyncs.last()).copied().unwrap_or_default();
         let round_trip = self.links.values().filter(|link| link.is_fresh()).filter_map(Link::usual_maximum).max();
-        Latency { round_trip: round_trip.unwrap_or_default(), fsync: self.record.longest_fsync(now) }
+        cx.contacts.set_latency(Latency { round_trip: round_trip.unwrap_or_default(), fsync }, latencies);
     }
 }
 
@@ -108,6 +139,21 @@ impl Conditions {
 pub(super) fn avoided(cx: &Context) -> BTreeSet<NodeId> {
     let troubles = locked(&cx.conditions.0).record.troubles(cx.parts.clock.now());
     troubles.into_iter().filter(|(_, trouble)| trouble.is_avoided).map(|(node, _)| node).collect()
+}
+
+/// Those of the avoided nodes whose trouble stands out now.
+pub(super) fn outliers(cx: &Context) -> BTreeSet<NodeId> {
+    locked(&cx.conditions.0).record.outliers(cx.parts.clock.now())
+}
+
+/// The other nodes that answer on the direct link.
+pub(super) fn answering(cx: &Context) -> Vec<NodeId> {
+    locked(&cx.conditions.0).links.iter().filter(|(_, link)| link.answers()).map(|(node, _)| *node).collect()
+}
+
+/// Whether the last call on the direct link to a node had no answer.
+pub(super) fn is_unanswered(cx: &Context, node: NodeId) -> bool {
+    locked(&cx.conditions.0).links.get(&node).is_some_and(|link| link.is_unanswered)
 }
 
 /// The nodes that should lead only what no other node can, by their setting `avoid_leadership`.
@@ -140,15 +186,18 @@ pub(super) fn take_report(cx: &Context, node: NodeId, condition: Condition, avoi
     } else {
         known.reluctant.remove(&node);
     }
-    cx.contacts.set_latency(known.latency(now));
+    known.publish_latency(cx);
 }
 
 /// Tells the other nodes that the next start of this one is no sign of trouble.
 pub(super) fn announce_stop(cx: &Context) {
-    let mut known = locked(&cx.conditions.0);
-    known.own.is_stopping = true;
-    for node in known.links.keys() {
-        drop(cx.parts.transport.send(*node, Lane::Urgent, report(cx, *node, known.own)));
+    let (condition, peers) = {
+        let mut known = locked(&cx.conditions.0);
+        known.own.is_stopping = true;
+        (known.own, Vec::from_iter(known.links.keys().copied()))
+    };
+    for node in peers {
+        drop(cx.parts.transport.send(node, Lane::Urgent, report(cx, node, condition)));
     }
 }
 
@@ -162,8 +211,9 @@ pub(super) async fn run(cx: Arc<Context>) {
         let condition = measure(&cx, &peers, stall);
         take_report(&cx, cx.parts.node, condition, cx.contacts.avoids_leadership());
         for node in peers {
+            let direct = report(&cx, node, condition);
             if !std::mem::replace(&mut locked(&cx.conditions.0).links.entry(node).or_default().is_waiting, true) {
-                cx.spawn(send(Arc::clone(&cx), node, condition));
+                cx.spawn(send(Arc::clone(&cx), node, direct));
             }
         }
         stall = longest_stall().await;
@@ -188,7 +238,7 @@ fn measure(cx: &Context, peers: &BTreeSet<NodeId>, stall: Duration) -> Condition
     known.record.retain(|node| node == cx.parts.node || peers.contains(&node));
     known.links.retain(|node, _| peers.contains(node));
     // A follower whose network fails for a second loses no quorum, and all its reports are answered in the end.
-    let is_lost = |link: &Link| link.has_failed || link.has_stalled(cx.parts.timing.election_max);
+    let is_lost = |link: &Link| link.has_failed() || link.has_stalled(cx.parts.timing.election_max);
     let has_lost_peers = !known.links.is_empty() && known.links.values().all(is_lost);
     let is_cut_off = has_lost_quorum || has_lost_peers;
     let was_cut_off = std::mem::replace(&mut known.was_cut_off, is_cut_off);
@@ -205,33 +255,37 @@ fn measure(cx: &Context, peers: &BTreeSet<NodeId>, stall: Duration) -> Condition
     known.own
 }
 
-/// A node before 0.5.0 gets a call that only measures the round trip.
+/// Returns the call for the direct link, and sends the report around that link if it is broken. In that case, and for a
+/// node before 0.5.0, the call only measures the round trip.
 fn report(cx: &Context, node: NodeId, condition: Condition) -> Body {
-    let level = cx.parts.transport.level(node);
-    if level >= Some(Level::PREFERENCE) {
-        Body::ConditionV2 { condition, avoids_leadership: cx.contacts.avoids_leadership() }
+    let (level, message) =
+        (cx.parts.transport.level(node), NodeMessage::Condition(condition, cx.contacts.avoids_leadership()));
+    if let Some(detour) = Detour::find(cx, node) {
+        detour.report(cx, message);
+        PROBE
+    } else if level >= Some(Level::PREFERENCE) {
+        message.into()
     } else if level >= Some(Level::EXTENSIBLE) {
         Body::Condition(condition)
     } else {
-        Body::Map { known: MapVersion(u64::MAX), wait_ms: 0 }
+        PROBE
     }
 }
 
-async fn send(cx: Arc<Context>, node: NodeId, condition: Condition) {
+async fn send(cx: Arc<Context>, node: NodeId, call: Body) {
     let sent = Instant::now();
-    let reply = cx.parts.transport.send(node, Lane::Urgent, report(&cx, node, condition));
+    let reply = cx.parts.transport.send(node, Lane::Urgent, call);
     let was_sent = reply.failure().is_none();
     let answer = tokio::time::timeout(SILENCE, reply).await;
     let mut known = locked(&cx.conditions.0);
     let link = known.links.entry(node).or_default();
     link.is_waiting = false;
     let is_answered = was_sent && matches!(answer, Ok(Ok(_) | Err(CallError::Refused(_))));
-    // A node that has never answered is still starting.
-    link.has_failed = !is_answered && link.answered.is_some();
+    link.is_unanswered = !is_answered;
     if is_answered {
         link.round_trips.truncate(if link.is_fresh() { ROUND_TRIPS - 1 } else { 0 });
         link.round_trips.push_front(sent.elapsed());
         link.answered = Some(Instant::now());
-        cx.contacts.set_latency(known.latency(cx.parts.clock.now()));
     }
+    known.publish_latency(&cx);
 }

@@ -14,7 +14,7 @@ use wardlock_wire::internal::Refusal;
 
 use super::{
     Parts, Start, budget::Budgets, cluster_version::WantedLevels, comparison::Comparisons, conditions::Conditions,
-    restrictions::Restrictions,
+    detour::Detours, restrictions::Restrictions,
 };
 use crate::{
     access::Gate,
@@ -45,6 +45,7 @@ pub(super) struct Context {
     pub(super) budgets: Budgets,
     pub(super) comparisons: Comparisons,
     pub(super) conditions: Conditions,
+    pub(super) detours: Detours,
     pub(super) clients: Arc<BusiestClients>,
     pub(super) contacts: Contacts,
     pub(super) wanted_levels: WantedLevels,
@@ -67,6 +68,7 @@ impl Context {
             budgets: Budgets::default(),
             comparisons: Comparisons::default(),
             conditions: Conditions::new(&parts),
+            detours: Detours::default(),
             clients: Arc::default(),
             contacts: Contacts::default(),
             wanted_levels: WantedLevels::default(),

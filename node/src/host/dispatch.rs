@@ -22,8 +22,8 @@ use wardlock_wire::{
 };
 
 use super::{
-    Host, admission::only_nodes, budget, cluster_version, comparison, conditions, culprits, delays, gauges, heartbeat,
-    large_answers::may_be_large,
+    Host, admission::only_nodes, budget, cluster_version, comparison, conditions, culprits, delays, detour, gauges,
+    heartbeat, large_answers::may_be_large,
 };
 use crate::{
     access::{
@@ -123,6 +123,11 @@ impl Host {
                 set_connection(&mut reply, caller.connection);
                 self.dispatch(&caller, call.into(), reply);
             }
+            Body::Forward(to, call) => self.relay.forward(node(), to, call, reply),
+            Body::Forwarded(from, call) => match detour::accept(&self.cx, peer, from, &call) {
+                Ok(sender) => self.dispatch(&sender, call.message.into(), reply),
+                Err(refusal) => reply.answer(Err(refusal)),
+            },
             Body::RelayClosed(connection) => {
                 if let Some(caller) = self.relay.caller_left(peer, connection) {
                     self.closed(&caller);
@@ -355,7 +360,9 @@ fn is_open_to_clients(body: &Body) -> bool {
         | Body::RelayClosed(_)
         | Body::Witnessed(..)
         | Body::Digest { .. }
-        | Body::Compared(_) => false,
+        | Body::Compared(_)
+        | Body::Forward(..)
+        | Body::Forwarded(..) => false,
     }
 }
 
@@ -390,6 +397,7 @@ fn is_report(body: &Body) -> bool {
             | Body::Memory(_)
             | Body::PolicySync(_)
             | Body::DialBack(_)
+            | Body::Forwarded(..)
     )
 }
 

@@ -1,7 +1,8 @@
 //! Executes the moves of the groups that this node leads. [`reshape`] has the steps, and the reason why they are safe.
 //!
 //! A leader that a move removes hands the group over first, as soon as a voter that stays can take it. The consensus
-//! library would do that only at the end, and to a replica that it has not judged.
+//! library would do that only at the end, and to a replica that it has not judged. A leader without a link to a new replica's
+//! node hands the group over, too, because it cannot send that replica the log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +17,7 @@ use wardlock_wire::Stage;
 
 use super::{
     context::{Context, leads},
+    detour,
     succession::{Succession, Unfit},
 };
 use crate::{group::Group, raft::Voter};
@@ -82,8 +84,10 @@ impl Mover {
         let votes = |id: ReplicaId| present.voters.iter().any(|voters| voters.contains(&id));
         let may_lead = |voter: &&&Voter| votes(voter.replica) && !moving.remove.contains(&voter.replica);
         let successors: BTreeSet<NodeId> = fit.iter().filter(may_lead).map(|voter| voter.node).collect();
-        let is_leaving = moving.remove.contains(&group.replica_id) && !moving.cancelled;
-        if is_leaving && !successors.is_empty() && !self.transferred.contains_key(&group.id) {
+        let is_leaving = moving.remove.contains(&group.replica_id);
+        let lacks_link = moving.add.iter().any(|new| !votes(new.id) && detour::is_behind_relay(&cx, new.node));
+        let must_hand_over = (is_leaving || lacks_link) && !moving.cancelled;
+        if must_hand_over && !successors.is_empty() && !self.transferred.contains_key(&group.id) {
             self.transferred.insert(group.id, now);
             return Some(async move { hand_on(&succession, &group, successors).await }.boxed());
         }

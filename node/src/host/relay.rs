@@ -1,5 +1,7 @@
 //! Passes calls on for a client or a node that cannot reach their destination.
 //!
+//! A node's own reports [take the same way](super::detour). They leave no state here, so only promises 1 and 4 apply.
+//!
 //! # Promises
 //! 1. A call is passed on once at most.
 //! 2. The destination checks it as if the caller were connected there, with the caller's identity and address.
@@ -21,7 +23,7 @@ use wardlock_link::{ClientPeer, Peer, Replier, internal::CallError};
 use wardlock_placement::NodeId;
 use wardlock_wire::{
     Lane,
-    internal::{Body, ClientCall, Op, Refusal, RelayCall, RelayedPeer, is_urgent},
+    internal::{Body, ClientCall, NodeCall, Op, Refusal, RelayCall, RelayedPeer, is_urgent},
 };
 
 use super::context::Context;
@@ -31,6 +33,8 @@ use crate::{disk::locked, group::Group};
 const CALLS: usize = 16_384;
 /// The timeout of a call that names none.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of a node's own message.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The numbers of relayed connections begin here, far above those of real ones.
 const FIRST_CONNECTION: u64 = 1 << 63;
 
@@ -77,19 +81,40 @@ impl Relay {
             }
             _ => (TIMEOUT, &self.calls),
         };
-        let Ok(permit) = Arc::clone(calls).try_acquire_owned() else {
-            return reply.answer(Err(Refusal::Overloaded));
-        };
         let lane = if is_keep_alive(&call) { Lane::Urgent } else { Lane::Client };
         let client = peer.client.as_ref().map(|client| (client.identity.clone(), client.address));
         let caller = Box::new(RelayedPeer { connection: peer.connection, node: peer.node, client });
-        let answer = self.cx.parts.transport.send(to, lane, Body::Relayed(caller, call));
-        match answer.failure() {
-            Some(CallError::Refused(Refusal::Overloaded)) => return reply.answer(Err(Refusal::Overloaded)),
-            Some(_) => return reply.answer(Err(Refusal::Unreachable)),
-            None => self.relayed.increment(1),
+        if self.send(to, lane, Body::Relayed(caller, call), timeout, calls, reply) {
+            locked(&self.destinations).entry(peer.connection).or_default().insert(to);
         }
-        locked(&self.destinations).entry(peer.connection).or_default().insert(to);
+    }
+
+    /// Sends a message of the node `from` to another node, and its answer back.
+    pub(super) fn forward(&self, from: NodeId, to: NodeId, call: Box<NodeCall>, reply: Replier) {
+        self.send(to, call.message.lane(), Body::Forwarded(from, call), NODE_TIMEOUT, &self.urgent_calls, reply);
+    }
+
+    /// Returns whether the call was sent. It holds a permit of `calls` until its answer.
+    fn send(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        body: Body,
+        timeout: Duration,
+        calls: &Arc<Semaphore>,
+        reply: Replier,
+    ) -> bool {
+        let Ok(permit) = Arc::clone(calls).try_acquire_owned() else {
+            reply.answer(Err(Refusal::Overloaded));
+            return false;
+        };
+        let answer = self.cx.parts.transport.send(to, lane, body);
+        if let Some(failure) = answer.failure() {
+            let is_overloaded = matches!(failure, CallError::Refused(Refusal::Overloaded));
+            reply.answer(Err(if is_overloaded { Refusal::Overloaded } else { Refusal::Unreachable }));
+            return false;
+        }
+        self.relayed.increment(1);
         let deadline = Instant::now() + self.cx.timeouts().extend(timeout);
         self.cx.spawn(async move {
             reply.answer(match answer.by(deadline).await {
@@ -100,6 +125,7 @@ impl Relay {
             });
             drop(permit);
         });
+        true
     }
 
     /// The caller of a call that came through the node `relay` (promise 2).

@@ -3,9 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use wardlock_placement::{Disk, Level};
-use wardlock_wire::{Lane, Presence, Report, internal::Body};
+use wardlock_wire::{
+    Lane, Presence, Report,
+    internal::{Body, NodeMessage},
+};
 
-use super::{address_check::AddressCheck, context::Context, moves, replicas::Replicas, succession::Succession};
+use super::{address_check::AddressCheck, context::Context, detour, moves, replicas::Replicas, succession::Succession};
 
 /// How often a node reports.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -33,12 +36,11 @@ pub(super) async fn run(
         }
         let presence = presence(&cx, &succession, *disk);
         for node in cx.placement_nodes() {
-            let body = match cx.parts.transport.level(node) {
-                Some(Level::FIRST) => Body::Report(presence.report.clone()),
-                _ => Body::Presence(Box::new(presence.clone())),
-            };
-            // The next report replaces one that is lost.
-            drop(cx.parts.transport.send(node, Lane::Urgent, body));
+            if cx.parts.transport.level(node) == Some(Level::FIRST) {
+                drop(cx.parts.transport.send(node, Lane::Urgent, Body::Report(presence.report.clone())));
+            } else {
+                detour::report(&cx, node, NodeMessage::Presence(Box::new(presence.clone())));
+            }
         }
     }
 }
@@ -49,7 +51,8 @@ fn presence(cx: &Context, succession: &Succession, disk: Disk) -> Presence {
     let level = cx.parts.transport.level(node).unwrap_or(Level::LATEST);
     let mut presence = Presence { report, level, disk, moves: Vec::new(), forgetful: Vec::new() };
     for group in cx.groups.iter().filter(|group| group.raft.is_leader()) {
-        presence.report.leads.push(group.id);
+        // A replica whose disk hangs cannot step down, and must not hide its successor from the planner.
+        presence.report.leads.extend(group.raft.has_quorum(cx.leader_timeout()).then_some(group.id));
         let may_deadlock = group.replica.machine(|machine| machine.counts().serial_waiters > 0);
         presence.report.waits.extend(Some(group.id).filter(|_| may_deadlock == Some(true)));
         presence.moves.extend(moves::stage(succession, &map, &group).map(|stage| (group.id, stage)));

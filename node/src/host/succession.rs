@@ -125,16 +125,17 @@ impl Succession {
         judge(follower, self.ended(group), self.cx.parts.timing.heartbeat)
     }
 
-    /// Hands a group to the fittest of these nodes. Those that avoid leadership come second, and those in trouble last.
-    /// False: none is fit now, and nothing has happened.
+    /// Hands a group to the fittest of these nodes. Those that avoid leadership come second, those that have been in
+    /// trouble third, and those that are in trouble now last. False: none is fit now, and nothing has happened.
     pub(super) async fn hand_to_fittest(&self, group: &Group, among: &BTreeSet<NodeId>, turn: usize) -> bool {
         let healthy = among - &conditions::avoided(&self.cx);
         let willing = &healthy - &conditions::reluctant(&self.cx);
+        let recovered = among - &conditions::outliers(&self.cx);
         let fittest_of = |nodes: &BTreeSet<NodeId>| {
             let voters = Vec::from_iter(group.raft.voters().into_iter().filter(|voter| nodes.contains(&voter.node)));
             fittest(&voters, self.ended(group.id), self.cx.parts.timing.heartbeat, turn)
         };
-        let Some(next) = [&willing, &healthy, among].into_iter().find_map(fittest_of) else { return false };
+        let Some(next) = [&willing, &healthy, &recovered, among].into_iter().find_map(fittest_of) else { return false };
         group.raft.transfer_to(next.replica).await
     }
 

@@ -7,12 +7,11 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
 use wardlock_placement::NodeId;
 
-use super::timeouts::Latency;
+use super::latency::{Latencies, Latency, SharedLatency};
 
 /// The counts for every node that was called. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -21,9 +20,9 @@ pub struct Contacts(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     nodes: Mutex<BTreeMap<NodeId, Arc<Contact>>>,
-    /// The latency in microseconds. Each message of a leader reads it, on any thread.
-    round_trip: AtomicU64,
-    fsync: AtomicU64,
+    /// The latency for exchanges that belong to no group.
+    latency: SharedLatency,
+    latencies: Mutex<Latencies>,
     /// Whether this node leaves leadership to the others.
     avoids_leadership: AtomicBool,
 }
@@ -65,13 +64,16 @@ impl Contacts {
     }
 
     pub(crate) fn latency(&self) -> Latency {
-        let load = |micros: &AtomicU64| Duration::from_micros(micros.load(Relaxed));
-        Latency { round_trip: load(&self.0.round_trip), fsync: load(&self.0.fsync) }
+        self.0.latency.get()
     }
 
-    pub(crate) fn set_latency(&self, Latency { round_trip, fsync }: Latency) {
-        self.0.round_trip.store(round_trip.as_micros() as u64, Relaxed);
-        self.0.fsync.store(fsync.as_micros() as u64, Relaxed);
+    pub(super) fn latencies(&self) -> MutexGuard<'_, Latencies> {
+        lock(&self.0.latencies)
+    }
+
+    pub(crate) fn set_latency(&self, overall: Latency, of_nodes: Latencies) {
+        self.0.latency.set(overall);
+        *self.latencies() = of_nodes;
     }
 }
 

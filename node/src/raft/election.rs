@@ -2,6 +2,9 @@
 //!
 //! The consensus library cannot change its timeouts while it runs. So its timer is off and its leases never
 //! [end](super::config), and this module decides in their place. The library still decides about every real vote.
+//!
+//! A pre-vote promises that a real vote could follow, and that needs the disk. So a replica whose disk is stuck neither
+//! asks for pre-votes nor grants them. While no majority can write, no election begins.
 
 use std::time::Duration;
 
@@ -32,11 +35,11 @@ impl Raft {
         if !self.may_campaign() {
             return None;
         }
-        let timer = &mut self.liveness().timer;
-        if let Some(campaign) = timer.poll(self.draw_timeout(), now) {
+        let (timer, timeouts) = (&mut self.liveness().timer, self.timeouts());
+        if let Some(campaign) = timer.poll(&timeouts, self.draw_timeout(), now) {
             tokio::spawn(self.clone().campaign(campaign));
         }
-        Some(timer.due())
+        Some(timer.due(&timeouts))
     }
 
     /// From now on this replica does not stand for election.
@@ -68,8 +71,13 @@ impl Raft {
         if self.shared.network.contacts.avoids_leadership() { drawn + timing.election_max } else { drawn }
     }
 
+    fn is_disk_stuck(&self) -> bool {
+        self.shared.log.is_disk_stuck(self.shared.timing.election_max)
+    }
+
     async fn campaign(self, campaign: Campaign) {
-        if !self.wins_pre_vote().await || !self.may_campaign() || !self.liveness().timer.is_current(campaign) {
+        let has_won = !self.is_disk_stuck() && self.wins_pre_vote().await;
+        if !has_won || !self.may_campaign() || !self.liveness().timer.is_current(campaign) {
             return;
         }
         self.liveness().timer.vote(&self.timeouts(), self.draw_timeout(), Instant::now());
@@ -107,8 +115,10 @@ impl Raft {
     pub(super) fn answer_pre_vote(&self, vote: Vote, last: Option<LogPos>) -> RaftReply {
         let now = Instant::now();
         let own_last = order(self.last_entry());
-        let granted =
-            order(last) >= own_last && !self.stays_with_leader(vote, now) && !self.liveness().timer.is_voting(now);
+        let granted = order(last) >= own_last
+            && !self.stays_with_leader(vote, now)
+            && !self.is_disk_stuck()
+            && !self.liveness().timer.is_voting(&self.timeouts(), now);
         if granted {
             let outranks = own_last == order(last) && self.id() < vote.replica;
             self.liveness().timer.grant_pre_vote(outranks, &self.timeouts(), self.draw_timeout(), now);

@@ -9,6 +9,8 @@
 //! 3. Of two replicas whose pre-votes cross, only one goes on, so that they do not split the vote.
 //! 4. A replica defers to another one's pre-vote, and excuses a pause of its own, only once for each silence. So
 //!    neither can keep it from campaigning.
+//! 5. The time for an election shrinks when the latency does. So a wait that began while the disks hung ends soon after
+//!    they recover.
 
 use std::time::Duration;
 
@@ -20,17 +22,37 @@ use super::timeouts::Timeouts;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Campaign(u64);
 
+/// A wait that includes the time for an election.
+#[derive(Clone, Copy, Debug)]
+struct ElectionWait {
+    /// The end of the wait without that time.
+    base: Instant,
+    election: Duration,
+}
+
+impl ElectionWait {
+    fn new(base: Instant, timeouts: &Timeouts) -> ElectionWait {
+        ElectionWait { base, election: timeouts.election() }
+    }
+
+    /// Invariant 5. The wait does not grow, or a candidate whose disk hangs could extend it.
+    fn end(&self, timeouts: &Timeouts) -> Instant {
+        self.base + self.election.min(timeouts.election())
+    }
+}
+
 /// The timer of one replica. The argument `drawn` of its methods is a random election timeout.
 #[derive(Debug)]
 pub(super) struct ElectionTimer {
-    /// When the next pre-vote begins.
+    /// The next pre-vote begins when this time has come and the wait has ended.
     due: Instant,
+    wait: Option<ElectionWait>,
     /// When the leader was last heard.
     heard: Option<Instant>,
     /// The last term whose leader has begun a transfer. That leader has no lease, and does not reset the timer.
     transferred: Option<u64>,
     /// Until when an election with this replica's vote may be under way.
-    voting_until: Option<Instant>,
+    voting: Option<ElectionWait>,
     /// The number of elections since a leader was heard.
     elections: u32,
     campaign: Campaign,
@@ -43,9 +65,10 @@ impl ElectionTimer {
     pub(super) fn new(due: Instant) -> ElectionTimer {
         ElectionTimer {
             due,
+            wait: None,
             heard: None,
             transferred: None,
-            voting_until: None,
+            voting: None,
             elections: 0,
             campaign: Campaign::default(),
             is_campaigning: false,
@@ -54,8 +77,9 @@ impl ElectionTimer {
         }
     }
 
-    pub(super) fn due(&self) -> Instant {
-        self.due
+    /// When the next pre-vote begins.
+    pub(super) fn due(&self, timeouts: &Timeouts) -> Instant {
+        self.wait.map_or(self.due, |wait| wait.end(timeouts).max(self.due))
     }
 
     pub(super) fn heard(&self) -> Option<Instant> {
@@ -64,7 +88,7 @@ impl ElectionTimer {
 
     /// Lets the next pre-vote begin at once.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.due = now;
+        (self.due, self.wait) = (now, None);
     }
 
     /// Notes a message of the leader of `term`.
@@ -75,12 +99,18 @@ impl ElectionTimer {
         }
     }
 
-    /// Notes that the group has a leader, which may be this replica.
+    /// Notes that this replica leads. If it is deposed, it gives its successor as much time as the followers do.
+    pub(super) fn lead(&mut self, timeouts: &Timeouts, now: Instant) {
+        self.reset(timeouts, timeouts.timing.election_max, now);
+        self.wait_for_election(self.due, timeouts);
+    }
+
+    /// Notes that the group has a leader.
     pub(super) fn reset(&mut self, timeouts: &Timeouts, drawn: Duration, now: Instant) {
         self.end_campaign();
-        self.due = now + timeouts.silence(drawn);
+        (self.due, self.wait) = (now + timeouts.silence(drawn), None);
         self.transferred = None;
-        self.voting_until = None;
+        self.voting = None;
         self.elections = 0;
         self.has_deferred = false;
         self.has_excused_pause = false;
@@ -89,7 +119,8 @@ impl ElectionTimer {
     /// Notes that the leader of `term` hands over.
     pub(super) fn transfer(&mut self, term: u64, timeouts: &Timeouts, drawn: Duration, now: Instant) {
         self.transferred = self.transferred.max(Some(term));
-        self.due = now + timeouts.silence(drawn) + timeouts.election();
+        self.expire(now);
+        self.wait_for_election(now + timeouts.silence(drawn), timeouts);
     }
 
     /// Notes that this process has not run for a while. The leader's messages may be waiting in its socket.
@@ -105,14 +136,14 @@ impl ElectionTimer {
     }
 
     /// Whether this replica refuses pre-votes, because they would disturb an election.
-    pub(super) fn is_voting(&self, now: Instant) -> bool {
-        self.voting_until.is_some_and(|until| now < until)
+    pub(super) fn is_voting(&self, timeouts: &Timeouts, now: Instant) -> bool {
+        self.voting.is_some_and(|voting| now < voting.end(timeouts))
     }
 
     /// Returns the campaign if a pre-vote is due.
-    pub(super) fn poll(&mut self, drawn: Duration, now: Instant) -> Option<Campaign> {
-        (now >= self.due).then(|| {
-            self.due = now + drawn;
+    pub(super) fn poll(&mut self, timeouts: &Timeouts, drawn: Duration, now: Instant) -> Option<Campaign> {
+        (now >= self.due(timeouts)).then(|| {
+            (self.due, self.wait) = (now + drawn, None);
             self.is_campaigning = true;
             self.campaign
         })
@@ -129,7 +160,7 @@ impl ElectionTimer {
             return;
         }
         self.end_campaign();
-        self.due = self.due.max(now + timeouts.backoff(drawn, 0));
+        self.wait_for_election(now + drawn, timeouts);
     }
 
     /// Notes that an election begins in which this replica is the candidate or a voter (invariant 2).
@@ -142,8 +173,14 @@ impl ElectionTimer {
     /// Starts the wait for the election's result again, because the own vote has only now reached the disk.
     pub(super) fn extend_vote(&mut self, timeouts: &Timeouts, drawn: Duration, now: Instant) {
         self.end_campaign();
-        self.due = self.due.max(now + timeouts.backoff(drawn, self.elections));
-        self.voting_until = Some(now + timeouts.election());
+        self.wait_for_election(now + Timeouts::backoff(drawn, self.elections), timeouts);
+        self.voting = Some(ElectionWait::new(now, timeouts));
+    }
+
+    /// Delays the next pre-vote at least until the time for an election has passed after `base`.
+    fn wait_for_election(&mut self, base: Instant, timeouts: &Timeouts) {
+        let waits = self.wait.into_iter().chain([ElectionWait::new(base, timeouts)]);
+        self.wait = waits.max_by_key(|wait| wait.end(timeouts));
     }
 
     fn end_campaign(&mut self) {
@@ -156,7 +193,7 @@ impl ElectionTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{config::Timing, raft::timeouts::Latency};
+    use crate::{config::Timing, raft::latency::Latency};
 
     const DRAWN: Duration = ms(200);
 
@@ -177,9 +214,9 @@ mod tests {
     #[test]
     fn an_answer_counts_after_further_pre_votes_but_not_after_a_leader_is_heard() {
         let (mut timer, timeouts, start) = following();
-        assert_eq!(timer.poll(DRAWN, start + ms(549)), None);
-        let first = timer.poll(DRAWN, start + ms(550)).unwrap();
-        assert_eq!(timer.poll(DRAWN, start + ms(750)), Some(first));
+        assert_eq!(timer.poll(&timeouts, DRAWN, start + ms(549)), None);
+        let first = timer.poll(&timeouts, DRAWN, start + ms(550)).unwrap();
+        assert_eq!(timer.poll(&timeouts, DRAWN, start + ms(750)), Some(first));
         assert!(timer.is_current(first));
         timer.hear(1, &timeouts, DRAWN, start + ms(800));
         assert!(!timer.is_current(first));
@@ -189,13 +226,25 @@ mod tests {
     fn elections_without_a_result_back_off_until_a_leader_is_heard() {
         let (mut timer, timeouts, _) = following();
         let elect = |timer: &mut ElectionTimer| {
-            let now = timer.due();
+            let now = timer.due(&timeouts);
             timer.vote(&timeouts, DRAWN, now);
-            timer.due() - now
+            timer.due(&timeouts) - now
         };
         assert_eq!([(); 3].map(|()| elect(&mut timer)), [ms(200), ms(400), ms(800)]);
-        timer.hear(4, &timeouts, DRAWN, timer.due());
+        timer.hear(4, &timeouts, DRAWN, timer.due(&timeouts));
         assert_eq!(elect(&mut timer), ms(200));
+    }
+
+    #[test]
+    fn the_wait_for_an_election_shrinks_with_the_latency_and_does_not_grow() {
+        let (_, fast, start) = following();
+        let slow = Timeouts::new(fast.timing, Latency { fsync: ms(1_000), ..Latency::default() });
+        let waits = [(slow, slow), (slow, fast), (fast, slow)].map(|(at_vote, later)| {
+            let mut timer = ElectionTimer::new(start);
+            timer.vote(&at_vote, DRAWN, start);
+            (timer.due(&later) - start, timer.is_voting(&later, start + DRAWN))
+        });
+        assert_eq!(waits, [(ms(4_200), true), (DRAWN, false), (DRAWN, false)]);
     }
 
     #[test]
@@ -203,8 +252,8 @@ mod tests {
         for outranks in [true, false] {
             let (mut timer, timeouts, _) = following();
             let mut crossed = || {
-                let now = timer.due();
-                let campaign = timer.poll(DRAWN, now).unwrap();
+                let now = timer.due(&timeouts);
+                let campaign = timer.poll(&timeouts, DRAWN, now).unwrap();
                 timer.grant_pre_vote(outranks, &timeouts, DRAWN, now);
                 timer.is_current(campaign)
             };
@@ -217,7 +266,7 @@ mod tests {
         let (mut timer, timeouts, start) = following();
         let mut resumes = |after| {
             timer.excuse_pause(&timeouts, start + after);
-            timer.poll(DRAWN, start + after).is_some()
+            timer.poll(&timeouts, DRAWN, start + after).is_some()
         };
         assert_eq!([resumes(ms(2_000)), resumes(ms(4_000))], [false, true]);
     }
@@ -228,7 +277,7 @@ mod tests {
         timer.transfer(1, &timeouts, DRAWN, start);
         timer.hear(1, &timeouts, DRAWN, start + ms(100));
         assert!(!timer.has_lease(&timeouts, start + ms(100)));
-        assert_eq!(timer.due(), start + ms(550));
+        assert_eq!(timer.due(&timeouts), start + ms(550));
         timer.hear(2, &timeouts, DRAWN, start + ms(200));
         assert!(timer.has_lease(&timeouts, start + ms(499)) && !timer.has_lease(&timeouts, start + ms(500)));
     }

@@ -22,6 +22,7 @@ use super::{
     election_timer::ElectionTimer,
     followers::{Follower, Followers, Sending},
     hibernation::Liveness,
+    latency::SharedLatency,
     network::Network,
     outcomes::Outcomes,
     snapshot::Traffic,
@@ -41,6 +42,8 @@ pub struct Raft {
 /// The state that the node keeps beside the library's.
 pub(super) struct Shared {
     pub(super) timing: Timing,
+    /// The latency of this group's voters, as of the last heartbeat.
+    pub(super) latency: SharedLatency,
     pub(super) network: Network,
     pub(super) log: GroupLog,
     pub(super) followers: Arc<Followers>,
@@ -128,8 +131,11 @@ impl Raft {
         let started = openraft::Raft::new(own.0, Arc::new(config), network.clone(), log.clone(), store);
         let library = started.await.map_err(|error| error.to_string())?;
         let first_timeout = random::within(timing.election_min..timing.election_max);
+        let latency = SharedLatency::default();
+        latency.set(network.contacts.latency());
         let shared = Arc::new(Shared {
             timing,
+            latency,
             network,
             log,
             followers,
@@ -151,7 +157,7 @@ impl Raft {
     }
 
     pub(crate) fn timeouts(&self) -> Timeouts {
-        Timeouts::new(self.shared.timing, self.shared.network.contacts.latency())
+        Timeouts::new(self.shared.timing, self.shared.latency.get())
     }
 
     /// The library's state. The library waits while this is held.

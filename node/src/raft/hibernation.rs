@@ -12,6 +12,7 @@ use super::{
     Raft,
     catch_up::CatchUp,
     election_timer::ElectionTimer,
+    latency::Latency,
     liveness::{Acknowledged, Action, Leading, Progress},
     replica::lock,
     types::{Types, vote_to_wire},
@@ -30,6 +31,8 @@ pub(super) struct Liveness {
     pub(super) writing_since: Option<Instant>,
     pub(super) stopped_campaigning: bool,
     last_beat: Option<Instant>,
+    /// The last other replica that has led. The library forgets it when an election begins.
+    last_leader: Option<u64>,
     catch_up: CatchUp,
 }
 
@@ -42,6 +45,7 @@ impl Liveness {
             writing_since: None,
             stopped_campaigning: false,
             last_beat: None,
+            last_leader: None,
             catch_up: CatchUp::default(),
         }
     }
@@ -75,6 +79,7 @@ impl Raft {
         may_hibernate: bool,
         mut announce: impl FnMut(NodeId, ReplicaId, Vote, u64),
     ) -> Beat {
+        self.shared.latency.set(self.latency());
         let timeouts = self.timeouts();
         let heartbeat = timeouts.timing.heartbeat;
         let last_beat = self.liveness().last_beat.replace(now);
@@ -97,8 +102,7 @@ impl Raft {
             is_transferring: self.transfer(Term(term)).is_some(),
         };
         let mut liveness = self.liveness();
-        // A leader that is deposed gives its successor as much time as the followers do.
-        liveness.timer.reset(&timeouts, timeouts.timing.election_max + timeouts.election(), now);
+        liveness.timer.lead(&timeouts, now);
         liveness.catch_up.confirm(progress.heard);
         liveness.leading.take_if(|leading| leading.term != term);
         let leading = liveness.leading.get_or_insert_with(|| Leading::new(term, progress.last, &timeouts, now));
@@ -112,6 +116,29 @@ impl Raft {
             }
         }
         Beat::Leads { last: progress.last, heartbeat: action == Action::Heartbeat }
+    }
+
+    /// The latency that this replica's timeouts follow in its present role.
+    fn latency(&self) -> Latency {
+        let metrics = self.metrics();
+        let leader = {
+            let last = &mut self.liveness().last_leader;
+            *last = metrics.current_leader.or(*last).filter(|leader| *leader != metrics.id);
+            *last
+        };
+        let (members, contacts) = (metrics.membership_config.membership(), &self.shared.network.contacts);
+        let node = |id: &u64| members.get_node(id).map(|node| node.0);
+        let Some(own) = node(&metrics.id) else { return contacts.latency() };
+        let latencies = contacts.latencies();
+        let halves = members.get_joint_config().iter().map(|voters| {
+            let voters = voters.iter().filter_map(node);
+            if metrics.state == ServerState::Leader {
+                latencies.of_leader(voters)
+            } else {
+                latencies.of_follower(own, leader.as_ref().and_then(node), voters)
+            }
+        });
+        halves.fold(Latency::default(), Latency::max)
     }
 
     /// Whether all members are voters of one set, and have the whole log.

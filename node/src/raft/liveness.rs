@@ -132,7 +132,7 @@ impl Acknowledged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{config::Timing, raft::timeouts::Latency};
+    use crate::{config::Timing, raft::latency::Latency};
 
     const TIMING: Timing = Timing {
         heartbeat: Duration::from_millis(150),

@@ -1,21 +1,15 @@
-//! The timeouts of a node's replicas. The settings are their floor, and they grow with the latency that the node
-//! measures. No commit and no read relies on them for its safety.
+//! The timeouts of a node's replicas. The settings are their floor, and they grow with the
+//! [latency](super::latency) that the node measures. No commit and no read relies on them for its safety.
 
 use std::time::Duration;
 
+use super::latency::Latency;
 use crate::config::Timing;
 
 /// The most that a measured round trip or fsync counts. Beyond it, the backoff of elections takes over.
 const LATENCY_MAX: Duration = Duration::from_secs(1);
 /// The backoff between two elections doubles up to this, unless the setting is longer.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-
-/// The longest recent round trip to another node, and the longest recent fsync of any node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Latency {
-    pub(crate) round_trip: Duration,
-    pub(crate) fsync: Duration,
-}
 
 /// The timeouts at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -46,14 +40,14 @@ impl Timeouts {
         self.silence(self.timing.election_max) + self.latency.round_trip
     }
 
-    /// The time that an election may take. The candidate and the voter each save a vote, perhaps behind another commit.
+    /// The time that an election may take.
     pub(crate) fn election(&self) -> Duration {
-        2 * self.latency.round_trip + 4 * self.latency.fsync
+        self.latency.election()
     }
 
-    /// The wait for the result of an election, after this many that have had none.
-    pub(super) fn backoff(&self, drawn: Duration, failed: u32) -> Duration {
-        self.election() + drawn.saturating_mul(2_u32.saturating_pow(failed)).min(BACKOFF_MAX).max(drawn)
+    /// The pause after the time for an election, when this many before it have had no result.
+    pub(super) fn backoff(drawn: Duration, failed: u32) -> Duration {
+        drawn.saturating_mul(2_u32.saturating_pow(failed)).min(BACKOFF_MAX).max(drawn)
     }
 
     /// The timeout of an exchange with other nodes that takes at most `usual` on fast machines.
@@ -77,7 +71,7 @@ mod tests {
         let timeouts = Timeouts::new(DEFAULTS, Latency::default());
         assert!(timeouts.silence(DEFAULTS.election_min) > ms(330) + DEFAULTS.heartbeat);
         assert!(timeouts.quorum() > ms(330) + DEFAULTS.heartbeat);
-        assert!(timeouts.silence(DEFAULTS.election_max) + timeouts.backoff(DEFAULTS.election_max, 0) < ms(1_000));
+        assert!(timeouts.silence(DEFAULTS.election_max) + Timeouts::backoff(DEFAULTS.election_max, 0) < ms(1_000));
     }
 
     #[test]
@@ -85,14 +79,13 @@ mod tests {
         let fast = Timeouts::new(DEFAULTS, Latency::default());
         let slow = Timeouts::new(DEFAULTS, Latency { fsync: ms(400), ..Latency::default() });
         assert_eq!(slow.silence(ms(200)), fast.silence(ms(200)));
-        assert_eq!(slow.backoff(ms(200), 0), ms(1_800));
+        assert_eq!(slow.election(), ms(1_600));
     }
 
     #[test]
     fn the_backoff_doubles_up_to_its_limit() {
-        let timeouts = Timeouts::new(DEFAULTS, Latency::default());
-        let backoffs = [0, 1, 2, 5, u32::MAX].map(|failed| timeouts.backoff(ms(200), failed));
+        let backoffs = [0, 1, 2, 5, u32::MAX].map(|failed| Timeouts::backoff(ms(200), failed));
         assert_eq!(backoffs, [ms(200), ms(400), ms(800), BACKOFF_MAX, BACKOFF_MAX]);
-        assert_eq!(timeouts.backoff(ms(9_000), 3), ms(9_000));
+        assert_eq!(Timeouts::backoff(ms(9_000), 3), ms(9_000));
     }
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod backup;
+mod broken_link;
 mod catch_up;
 mod comparison;
 mod deadlocks;

@@ -373,7 +373,7 @@ fn a_learner_that_dies_costs_no_quorum() {
         let Order::Move { from, .. } = order else { unreachable!("it is a move") };
         let others = [from, learner, cluster.leader(shard)];
         let voter = cluster.hosts.keys().copied().find(|node| !others.contains(node)).expect("a fourth node");
-        cluster.network.cut(cluster.leader(shard), learner);
+        *cluster.calls.without_raft.lock().unwrap() = Some(learner);
         client.admin().change_membership(order, TIMEOUT).await.expect("it is accepted");
         sleep(Duration::from_secs(5)).await;
         cluster.stop_node(learner).await;

@@ -1,5 +1,7 @@
 //! Slow disks, long round trips and pauses, with the default timeouts.
 
+mod majority;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,8 +26,9 @@ fn unstarted() -> Cluster {
 /// The time until every shard has committed a write.
 async fn write_all(client: &Client) -> Duration {
     let began = Instant::now();
-    let write = |shard| client.shards().write(write_in(client, GroupId(shard)), Duration::from_secs(60));
-    while join_all((1..=SHARDS).map(write)).await.iter().any(Result::is_err) {
+    let shards = Vec::from_iter(client.raw().shard_map().shards().map(|(shard, ..)| shard));
+    let write = |shard| client.shards().write(write_in(client, shard), Duration::from_secs(60));
+    while join_all(shards.iter().copied().map(write)).await.iter().any(Result::is_err) {
         assert!(began.elapsed() < Duration::from_secs(60), "a shard does not serve");
     }
     began.elapsed()

@@ -177,6 +177,15 @@ impl CallHandler for SlowInstalls {
     }
 }
 
+/// A fault of the disk of a node's log.
+#[derive(Clone, Copy)]
+pub enum DiskFault {
+    /// Each sync takes this much longer.
+    Slow(Duration),
+    /// No sync ends before this time.
+    HangsUntil(Instant),
+}
+
 pub struct Cluster {
     pub nodes: u32,
     /// The number of replicas of each shard.
@@ -197,6 +206,7 @@ pub struct Cluster {
     pub workers: Vec<Handle>,
     /// The time of each sync of a log.
     pub fsync: Duration,
+    pub disk_faults: Arc<Mutex<BTreeMap<NodeId, DiskFault>>>,
     pub timing: Timing,
     pub shards: u32,
 }
@@ -240,6 +250,7 @@ impl Cluster {
             on_fatal: log_support::never(),
             workers: Vec::new(),
             fsync: Duration::ZERO,
+            disk_faults: Arc::default(),
             timing: TIMING,
             shards: SHARDS,
         }
@@ -267,7 +278,12 @@ impl Cluster {
         let (log_disk, snapshot_disk) = self.disks.entry(node).or_default().clone();
         let fatal = Arc::new(|why: &str| panic!("{why}"));
         let (log, writer) = SharedLog::open(log_disk, Options::default(), fatal).expect("the log opens");
-        tokio::spawn(wardlock_node::internal::run_log(writer, self.fsync));
+        let (fsync, faults) = (self.fsync, Arc::clone(&self.disk_faults));
+        tokio::spawn(wardlock_node::internal::run_log_with(writer, move || match faults.lock().unwrap().get(&node) {
+            Some(DiskFault::Slow(delay)) => fsync + *delay,
+            Some(DiskFault::HangsUntil(end)) => fsync + end.saturating_duration_since(Instant::now()),
+            None => fsync,
+        }));
         let door = Arc::new(HostService::default());
         let inner = self.network.attach(node, Arc::new(SlowInstalls(Arc::clone(&door), Arc::clone(&self.calls))));
         let transport: Arc<dyn Transport> = Arc::new(CountingTransport { node, inner, calls: Arc::clone(&self.calls) });
@@ -299,6 +315,11 @@ impl Cluster {
         let host = wardlock_node::internal::start_host(parts, environment).await.expect("the host starts");
         door.open(Arc::clone(&host));
         self.hosts.insert(node, (host, log));
+    }
+
+    /// Replaces the fault of a node's disk, from its next sync on.
+    pub fn set_disk_fault(&self, node: NodeId, fault: DiskFault) {
+        self.disk_faults.lock().unwrap().insert(node, fault);
     }
 
     /// Stops a node like a process that ends: only its disks remain.

@@ -14,6 +14,8 @@ const ASSUMED_FILL: f64 = 0.4;
 pub struct Constraints {
     /// The nodes that are [in trouble](crate::health).
     pub avoided: BTreeSet<NodeId>,
+    /// Those of them whose trouble stands out now. The others have recovered, or are no worse than most nodes.
+    pub outliers: BTreeSet<NodeId>,
     /// The nodes that should lead only what no other healthy node can.
     pub reluctant: BTreeSet<NodeId>,
     /// The memory budgets of the nodes that have one, in bytes.

@@ -345,6 +345,25 @@ fn an_avoided_node_gives_up_its_leaderships_if_another_node_can_lead() {
 }
 
 #[test]
+fn a_node_that_has_recovered_takes_leaderships_only_from_an_outlier_and_only_if_it_must() {
+    let goal = goal(6, 3, 3);
+    let mut placement = founded(3);
+    let mut observed = Observed { alive: ids(1..=3), ..Observed::default() };
+    settle(&mut placement, &goal, &mut observed);
+    observed.leaders = (0..=6).map(|group| (GroupId(group), NodeId(1))).collect();
+    let takers = |avoided: &[u32], outliers: &[u32]| {
+        let (avoided, outliers) = (ids(avoided.iter().copied()), ids(outliers.iter().copied()));
+        let constraints = constraints::Constraints { avoided, outliers, ..Default::default() };
+        let steps = constraints::plan_within(placement.map(), &goal, &observed, &constraints);
+        ids(steps.into_iter().filter_map(|step| if let Step::Transfer { to, .. } = step { Some(to.0) } else { None }))
+    };
+    assert_eq!(takers(&[1, 2, 3], &[1]), ids([2, 3]));
+    assert_eq!(takers(&[1, 2, 3], &[1, 2]), ids([3]));
+    assert_eq!(takers(&[1, 3], &[1]), ids([2]));
+    assert_eq!(takers(&[1, 2, 3], &[2]), ids([]));
+}
+
+#[test]
 fn a_reluctant_node_leads_only_what_no_other_healthy_node_can() {
     let goal = goal(6, 3, 3);
     let mut placement = founded(3);

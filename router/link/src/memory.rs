@@ -405,7 +405,9 @@ impl Transport for Attachment {
     }
 
     fn level(&self, node: NodeId) -> Option<Level> {
-        self.network.attached(Party::Node(node)).map(|_| self.network.level(self.party, Party::Node(node)))
+        let other = Party::Node(node);
+        let is_blocked = self.network.lock().blocked.contains(&(self.party, other));
+        self.network.attached(other).filter(|_| !is_blocked).map(|_| self.network.level(self.party, other))
     }
 
     fn connected(&self) -> Vec<NodeId> {

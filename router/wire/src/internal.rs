@@ -4,6 +4,6 @@
 
 pub use crate::{
     compat::{command_from_released, outcome_into_released},
-    messages::{Message, call::*, comparison::*, legacy, level::log_level, reply::*, requests::*},
+    messages::{Message, call::*, comparison::*, forward::*, legacy, level::log_level, reply::*, requests::*},
     starts::{History, start_id},
 };

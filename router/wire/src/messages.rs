@@ -6,6 +6,7 @@
 
 pub(crate) mod call;
 pub(crate) mod comparison;
+pub(crate) mod forward;
 pub mod legacy;
 pub(crate) mod level;
 pub(crate) mod parts;

@@ -58,6 +58,11 @@ impl GroupLog {
         locked(&self.handle.counters.timings).longest_commit(period, tokio::time::Instant::now()).min(period)
     }
 
+    /// Whether the node's disk has finished no commit for `margin` longer than it usually takes.
+    pub(crate) fn is_disk_stuck(&self, margin: Duration) -> bool {
+        locked(&self.handle.counters.timings).is_stuck(margin, tokio::time::Instant::now())
+    }
+
     /// The number of entries after this index.
     pub(crate) fn count_after(&self, index: u64) -> u64 {
         locked(&self.group.state).last().map_or(0, |last| last.index.saturating_sub(index))

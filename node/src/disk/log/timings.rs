@@ -58,6 +58,13 @@ impl Timings {
         median(within(&self.commits, COMMIT_LIFETIME, now)).max(self.oldest_running(now)).unwrap_or_default()
     }
 
+    /// Whether a commit runs, and none has ended for `margin` beyond twice the median commit.
+    pub(super) fn is_stuck(&self, margin: Duration, now: Instant) -> bool {
+        let Some(running) = self.oldest_running(now) else { return false };
+        let waited = self.commits.front().map_or(running, |(ended, _)| running.min(now - *ended));
+        waited > margin + 2 * median(within(&self.commits, COMMIT_LIFETIME, now)).unwrap_or_default()
+    }
+
     /// The longest commit that has run during the last `period`.
     pub(super) fn longest_commit(&self, period: Duration, now: Instant) -> Duration {
         within(&self.commits, period, now).max().max(self.oldest_running(now)).unwrap_or_default()
@@ -94,6 +101,7 @@ mod tests {
         }
         assert_eq!((timings.shortest_sync(now), timings.commit_time(now)), (slow, slow));
         timings.begin_commit(1, now);
+        assert_eq!([3, 4].map(|times| timings.is_stuck(slow, now + slow * times)), [false, true]);
         let hanging = Duration::from_secs(9);
         assert_eq!((timings.sync_time(now + hanging), timings.commit_time(now + hanging)), (Some(hanging), hanging));
     }

@@ -8,13 +8,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use wardlock_link::{LogThrottle, internal::CallError};
 use wardlock_placement::{Change, GroupId, HashKey, NodeId, ShardMap, Step, internal::plan_within};
-use wardlock_wire::{
-    Lane,
-    internal::{Body, Refusal},
-};
+use wardlock_wire::internal::{NodeMessage, Refusal};
 
 use super::PlacementLeader;
-use crate::{group::Group, host::context::leads};
+use crate::{
+    group::Group,
+    host::{context::leads, detour},
+};
 
 /// How often the planner is asked.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -80,7 +80,8 @@ pub(super) async fn run(leader: Arc<PlacementLeader>, group: Group) {
             () = leader.plan_now.notified() => {}
         }
         let now = leader.cx.parts.clock.now();
-        if !leads(&group) {
+        // A replica whose disk hangs cannot step down, but it loses its quorum.
+        if !leads(&group) || !group.raft.has_quorum(leader.cx.leader_timeout()) {
             pace = Pace::default();
             continue;
         }
@@ -112,7 +113,7 @@ pub(super) async fn run(leader: Arc<PlacementLeader>, group: Group) {
                 Step::Log(step) => leader.log_change(&group, step, &refused).await,
                 Step::Transfer { .. } if !may_move => {}
                 Step::Transfer { group, from, to } => {
-                    let answer = leader.cx.parts.transport.send(from, Lane::Urgent, Body::Transfer { group, to });
+                    let answer = detour::call(&leader.cx, from, NodeMessage::Transfer(group, to));
                     let answer = tokio::time::timeout(leader.cx.timeouts().extend(VERDICT), answer).await;
                     let now = leader.cx.parts.clock.now();
                     if let Ok(Err(CallError::Refused(Refusal::NotAllowed(why)))) = answer {

@@ -13,7 +13,10 @@ use wardlock_placement::{
 use wardlock_wire::internal::{Refusal, Response};
 
 use super::{PlacementLeader, reports::FRESH};
-use crate::{group::Group, host::context::leads};
+use crate::{
+    group::Group,
+    host::{context::leads, detour},
+};
 
 /// An operator's request to the placement leader.
 #[derive(Clone, Copy)]
@@ -89,7 +92,7 @@ impl PlacementLeader {
     fn awaits_report(&self, map: &ShardMap, observed: &Observed) -> bool {
         let is_latest = |level: Level| level >= Level::STORED;
         let is_stale = |node: &NodeId| {
-            let connected = self.cx.parts.transport.level(*node).map(is_latest);
+            let connected = detour::level(&self.cx, *node).map(is_latest);
             observed.disks.get(node).is_some_and(|(reported, _)| connected != Some(is_latest(*reported)))
         };
         observed.silent.values().any(|silence| *silence < FRESH) || map.nodes.keys().any(is_stale)

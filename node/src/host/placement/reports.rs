@@ -9,7 +9,7 @@ use wardlock_wire::{
 };
 
 use super::PlacementLeader;
-use crate::host::{conditions, founding};
+use crate::host::{conditions, detour, founding};
 
 /// How long a report is valid. After that the planner takes the node for silent.
 pub(super) const FRESH: Duration = Duration::from_millis(2_500);
@@ -96,10 +96,10 @@ impl PlacementLeader {
     /// The health and the memory of the nodes.
     pub(super) fn constraints(&self, map: &ShardMap, observed: &Observed) -> Constraints {
         let (budgets, sizes) = self.cx.budgets.reported();
-        let has_budget = |node: &NodeId| self.cx.parts.transport.level(*node) >= Some(Level::BUDGET);
+        let has_budget = |node: &NodeId| detour::level(&self.cx, *node) >= Some(Level::BUDGET);
         let mut live = map.active().filter(|node| observed.alive.contains(node));
         let awaits_budget = live.any(|node| has_budget(&node) && !budgets.contains_key(&node));
         let (avoided, reluctant) = (conditions::avoided(&self.cx), conditions::reluctant(&self.cx));
-        Constraints { avoided, reluctant, budgets, sizes, awaits_budget }
+        Constraints { avoided, outliers: conditions::outliers(&self.cx), reluctant, budgets, sizes, awaits_budget }
     }
 }

@@ -1,17 +1,17 @@
 //! Keeps this node's policy of access control the newest.
 //!
-//! The node asks the placement leader four times a second. The request says which version the node has on its disk and
-//! its part of each quota. The answer brings a newer version and the sums, and confirms the version. If the leader is
-//! out of reach, any other node may have a newer one. A cluster that never had a policy sends nothing.
+//! The node asks the placement leader four times a second, if necessary by a [`detour`]. The request says which version
+//! the node has on its disk and its part of each quota. The answer brings a newer version and the sums, and confirms the
+//! version. If the leader is out of reach, any other node may have a newer one. A cluster that never had a policy sends
+//! nothing.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 use wardlock_placement::{NodeId, PLACEMENT};
 use wardlock_wire::{
-    Lane,
     access::{PolicySync, PolicyUpdate, QuotaUse},
-    internal::{Body, Response},
+    internal::{NodeMessage, Response},
     policy::Policy,
 };
 
@@ -19,7 +19,10 @@ use super::{
     Policies,
     count::{self, Counted},
 };
-use crate::{disk::policy, host::context::leads};
+use crate::{
+    disk::policy,
+    host::{context::leads, detour},
+};
 
 /// How often the node asks.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -54,13 +57,9 @@ async fn sync(policies: &Arc<Policies>, mut saved: u64, counted: &Counted) {
             }
         }
         let used = present.as_ref().map(|present| counted.of(present.rules.policy.version)).unwrap_or_default();
-        let (sent, request) = (clock.now(), Body::PolicySync(PolicySync { known: saved, used: used.clone() }));
-        let update = match timeout(
-            policies.cx.timeouts().extend(TIMEOUT),
-            policies.cx.parts.transport.send(asked, Lane::Client, request),
-        )
-        .await
-        {
+        let (sent, request) = (clock.now(), NodeMessage::PolicySync(PolicySync { known: saved, used: used.clone() }));
+        let answer = detour::call(&policies.cx, asked, request);
+        let update = match timeout(policies.cx.timeouts().extend(TIMEOUT), answer).await {
             Ok(Ok(Response::PolicyUpdate(update))) => *update,
             _ => PolicyUpdate { newer: None, totals: None, leader: None },
         };

@@ -55,7 +55,8 @@ impl Succession {
         }
         // Before the leaderships go, because only a leader can log the progress.
         deliverers.close().await;
-        let until = Instant::now() + self.cx.timeouts().extend(TIMEOUT);
+        let election = self.cx.leading().iter().map(|group| group.raft.timeouts().election()).max().unwrap_or_default();
+        let until = Instant::now() + TIMEOUT + election;
         for round in 0_usize.. {
             let leading = self.cx.leading();
             if leading.is_empty() || Instant::now() >= until || !self.offer(&leading, round).await {
@@ -67,7 +68,7 @@ impl Succession {
                     sleep(CHECK).await;
                 }
             };
-            let _ = timeout(self.cx.timeouts().extend(ROUND), handed).await;
+            let _ = timeout(ROUND + election, handed).await;
         }
     }
 

@@ -10,7 +10,7 @@ use wardlock_wire::{
 };
 
 use super::*;
-use crate::support::{key, paused};
+use crate::support::{SHARDS, key, paused};
 
 /// A stale list of one node's replica, by this identity.
 async fn ask(cluster: &Cluster, node: NodeId, identity: &str) -> Result<(), CallError> {
@@ -47,11 +47,16 @@ fn a_node_without_a_confirmation_serves_reads_and_no_operator() {
         let cluster = &guarded.cluster;
         let leader = cluster.leader(PLACEMENT);
         let [cut_off, third] = [1, 2].map(|n| NodeId(1 + (leader.0 + n - 1) % 3));
+        // A node of this release passes no request for a confirmation on.
+        cluster.set_level(third, Level::EXTENSIBLE).await;
         cluster.network.cut(cut_off, leader);
         sleep(Duration::from_secs(4)).await;
         let transfer = Body::Transfer { group: GroupId(1), to: third };
         let ordered = cluster.network.attach_named_client(8, "admin").send(cut_off, Lane::Client, transfer).await;
         assert_eq!((ordered, ask(cluster, cut_off, "a").await), (Err(Refusal::PolicyUnconfirmed.into()), Ok(())));
+        let shard = (1..=SHARDS).map(GroupId).find(|shard| cluster.leader(*shard) == cut_off).unwrap();
+        let error = guarded.admin.admin().transfer_leadership(shard, third, TIMEOUT).await.unwrap_err().to_string();
+        assert!(error.contains("cannot confirm that it has the newest access rules"), "{error}");
 
         guarded.edit(Edit::Revoke(name("a"))).await;
         sleep(Duration::from_secs(5)).await;

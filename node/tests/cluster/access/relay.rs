@@ -1,10 +1,13 @@
 //! Calls through another node.
 
 use wardlock_machine::internal::Query;
-use wardlock_placement::NodeId;
+use wardlock_placement::{NodeId, PLACEMENT};
 
 use super::*;
-use crate::support::{key, paused};
+use crate::{
+    broken_link::BREAKS,
+    support::{key, paused},
+};
 
 #[test]
 fn a_relayed_call_has_the_rights_of_its_caller() {
@@ -29,4 +32,28 @@ fn a_relayed_call_has_the_rights_of_its_caller() {
             network.heal();
         }
     });
+}
+
+#[test]
+fn a_node_without_a_link_to_the_placement_leader_breaks_locks_and_confirms_changes() {
+    for break_link in BREAKS {
+        paused(async {
+            let guarded = Guarded::on(TEAMS).await;
+            let leader = guarded.cluster.leader(PLACEMENT);
+            let behind = NodeId(1 + leader.0 % 3);
+            let locks = Vec::from_iter((0..24).map(|number| format!("n/{number}")));
+            for lock in &locks {
+                hold(&guarded.admin, lock).await;
+            }
+            break_link(&guarded.cluster.network, leader, behind);
+            sleep(Duration::from_secs(5)).await;
+            assert!(guarded.cluster.leaders()[&behind] > 0);
+            for lock in locks {
+                let command = Command::Break { key: key(&lock), reason: "stuck".to_owned() };
+                guarded.admin.shards().write(command, TIMEOUT).await.expect("the lock is broken");
+            }
+            guarded.edit(Edit::Revoke(name("a"))).await;
+            assert_eq!(guarded.admin.admin().policy(TIMEOUT).await.unwrap().unconfirmed, []);
+        });
+    }
 }

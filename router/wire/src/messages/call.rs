@@ -9,7 +9,7 @@ use wardlock_protocol::{
     internal::{Command, Query},
 };
 
-use super::comparison::Comparison;
+use super::{comparison::Comparison, forward::NodeCall};
 use crate::{
     Finding, IdleGroup, LeaderQuery, LeadershipClaim, Presence, Report,
     access::{AccessCall, Credential, PolicySync},
@@ -128,6 +128,10 @@ pub enum Body {
     },
     /// The result of a comparison, from the leader to each voter. Only nodes send it.
     Compared(Comparison),
+    /// Asks a node to pass the sender's own message on to this node, which the sender cannot reach. Only nodes send it.
+    Forward(NodeId, Box<NodeCall>),
+    /// A message that the sender passes on for this node. Only nodes send it, and it is not passed on again.
+    Forwarded(NodeId, Box<NodeCall>),
 }
 
 /// Lets the nodes notice a router that has crashed, is cut off or keeps restarting.
@@ -348,6 +352,8 @@ impl Body {
             | Body::Relay(..)
             | Body::Relayed(..)
             | Body::RelayClosed(_)
+            | Body::Forward(..)
+            | Body::Forwarded(..)
             | Body::Witnessed(..)
             | Body::Digest { .. }
             | Body::Compared(_)

@@ -36,7 +36,12 @@ impl Body {
             Body::Finalize | Body::Condition(_) | Body::RelayClosed(_) | Body::BusiestClients | Body::Metrics => {
                 Level::EXTENSIBLE
             }
-            Body::ConditionV2 { .. } | Body::Compare(_) | Body::Digest { .. } | Body::Compared(_) => Level::PREFERENCE,
+            Body::ConditionV2 { .. }
+            | Body::Compare(_)
+            | Body::Digest { .. }
+            | Body::Compared(_)
+            | Body::Forward(..)
+            | Body::Forwarded(..) => Level::PREFERENCE,
             Body::Relay(_, inner) | Body::Relayed(_, inner) | Body::Witnessed(_, inner) => {
                 inner.call().level().max(Level::EXTENSIBLE)
             }
