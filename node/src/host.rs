@@ -48,6 +48,7 @@ mod founding;
 mod gauges;
 mod health;
 mod heartbeat;
+mod job_series;
 mod large_answers;
 mod map_sync;
 mod moves;

@@ -80,10 +80,10 @@ impl Level {
     pub const BUDGET: Level = Level(5);
     /// Commands, calls and refusals under their own names, and the call that finalizes an upgrade.
     pub const EXTENSIBLE: Level = Level(6);
-    /// A node's wish not to lead. Like [`Level::HEALTH`], it is a level of connections only.
+    /// A node's wish not to lead, the claims of jobs, and snapshot form 9.
     pub const PREFERENCE: Level = Level(7);
     /// The highest level of a map or a data directory. A new cluster starts with it, if all its nodes read it.
-    pub const STORED: Level = Level::EXTENSIBLE;
+    pub const STORED: Level = Level::PREFERENCE;
     /// The level that a running cluster gets by itself, once all its nodes read it.
     pub const UPGRADED: Level = Level::ELASTIC;
     /// The level of this program.

@@ -1,10 +1,13 @@
 //! The records of scheduled jobs, and the rule for when a run is due (invariants 19 and 20).
 
-use std::{collections::BTreeSet, ops::Bound};
+mod claims;
+
+use std::{borrow::Cow, collections::BTreeSet, ops::Bound};
 
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::internal::*;
 
+use self::claims::Claims;
 use crate::{collections::shared_map::SharedMap, heap};
 
 /// The difference between the wall clocks of two leaders that never lets a job run early.
@@ -13,11 +16,19 @@ const CLOCK_SKEW: Millis = Millis(60_000);
 const EXACT_FOR: Millis = Millis(3_600_000);
 
 /// The time of a log entry.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct EntryTime {
     pub(crate) term: Term,
     pub(crate) stamp: Stamp,
     pub(crate) wall: WallMs,
+}
+
+/// The rules of a command that has two forms.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rules {
+    /// Those of release 0.5.0, whose replicas apply the same entries.
+    V1,
+    V2,
 }
 
 /// A caller that wants to run a job.
@@ -37,9 +48,31 @@ struct Stored {
     /// The grants of the last run and of the last skipped caller, by which their retries are recognized.
     run: Option<LockId>,
     skipped: Option<LockId>,
+    /// A snapshot has this after all records, and only if there is any.
+    #[serde(skip)]
+    claims: Claims,
 }
 
 impl Stored {
+    /// The record of a first run.
+    fn new(name: Name, caller: Caller, now: EntryTime) -> Stored {
+        let job = JobRecord {
+            name,
+            host: caller.host,
+            started: now.wall,
+            at_least: caller.at_least,
+            outcome: if caller.lock_id.is_some() { RunOutcome::Running } else { RunOutcome::Unknown },
+            ended: None,
+            detail: String::new(),
+            created: now.wall,
+            succeeded: None,
+            failures: 0,
+            skipped: None,
+        };
+        let claims = Claims::default();
+        Stored { job, term: now.term, started: now.stamp, run: caller.lock_id, skipped: None, claims }
+    }
+
     /// A lower bound for the time since the last run began.
     ///
     /// The shard's clock is exact within one term. A later leader continues from the last entry, and so misses all the
@@ -50,12 +83,21 @@ impl Stored {
         if now.term == self.term { by_shard } else { by_shard.max(by_wall) }
     }
 
+    /// The time until a run is due for a caller with this minimum.
+    fn left(&self, at_least: Millis, now: EntryTime) -> Millis {
+        if self.has_run() { Millis(at_least.0.saturating_sub(self.elapsed(now).0)) } else { Millis(0) }
+    }
+
     fn due(&self) -> Stamp {
         self.started.after(self.job.at_least)
     }
 
     fn running_in(&self) -> Option<SessionId> {
         self.run.filter(|_| self.job.outcome == RunOutcome::Running).map(|run| run.session)
+    }
+
+    fn sessions(&self) -> impl Iterator<Item = SessionId> + use<> {
+        self.running_in().into_iter().chain(self.claims.session())
     }
 
     fn end(&mut self, outcome: RunOutcome, detail: String, at: Option<WallMs>) {
@@ -75,7 +117,7 @@ impl Stored {
         let job = &self.job;
         let skipped = job.skipped.as_ref().map_or("", |skip| &skip.host);
         let texts = [job.name.as_str(), &job.host, &job.detail, skipped];
-        heap::JOB + texts.into_iter().map(|text| heap::allocation(text.len())).sum::<usize>()
+        heap::JOB + self.claims.heap_bytes() + texts.into_iter().map(|text| heap::allocation(text.len())).sum::<usize>()
     }
 }
 
@@ -87,10 +129,13 @@ pub(crate) struct Jobs {
     exact_until: Stamp,
     /// The open sessions of this home that clients up to 0.4.0 leave to expire. Their expiry is no sign of trouble.
     pub(crate) abandoned: BTreeSet<SessionId>,
-    /// Index: each job by the time at which it is due.
+    /// Index: each job that has run more than once, by the time at which it is due.
     #[serde(skip)]
-    due: BTreeSet<(Stamp, Name)>,
-    /// Index: the running jobs by their sessions.
+    repeated: BTreeSet<(Stamp, Name)>,
+    /// Index: the same for all other jobs.
+    #[serde(skip)]
+    single: BTreeSet<(Stamp, Name)>,
+    /// Index: the running and the claimed jobs by their sessions.
     #[serde(skip)]
     running: BTreeSet<(SessionId, Name)>,
     #[serde(skip)]
@@ -106,13 +151,23 @@ impl Jobs {
         self.records.is_empty() && self.abandoned.is_empty()
     }
 
-    pub(crate) fn get(&self, name: &Name) -> Option<&JobRecord> {
-        self.records.get(name).map(|stored| &stored.job)
+    pub(crate) fn contains(&self, name: &Name) -> bool {
+        self.records.contains_key(name)
     }
 
-    /// The jobs from a name on, in order.
-    pub(crate) fn range(&self, from: Bound<Name>) -> impl Iterator<Item = &JobRecord> {
-        self.records.range((from, Bound::Unbounded)).map(|(_, stored)| &stored.job)
+    /// The last run of a job. A job that hosts have only claimed has none.
+    pub(crate) fn last_run(&self, name: &Name) -> Option<&JobRecord> {
+        self.records.get(name).filter(|stored| stored.has_run()).map(|stored| &stored.job)
+    }
+
+    /// The jobs from a name on, in order, each with its claim or else its last run.
+    pub(crate) fn shown(&self, from: Bound<Name>) -> impl Iterator<Item = Cow<'_, JobRecord>> {
+        self.records.range((from, Bound::Unbounded)).map(|(_, stored)| stored.shown())
+    }
+
+    /// The same for a backup, which has runs but no claims.
+    pub(crate) fn saved(&self, from: Bound<Name>) -> impl Iterator<Item = Cow<'_, JobRecord>> {
+        self.records.range((from, Bound::Unbounded)).filter_map(|(_, stored)| stored.saved())
     }
 
     pub(crate) fn keeps_time(&self, now: Stamp) -> bool {
@@ -121,14 +176,18 @@ impl Jobs {
 
     /// Whether this grant has started the job's last run.
     pub(crate) fn has_started(&self, name: &Name, lock_id: LockId) -> bool {
-        self.records.get(name).is_some_and(|stored| stored.run == Some(lock_id))
+        self.records.get(name).is_some_and(|stored| [stored.run, stored.claims.unconfirmed()].contains(&Some(lock_id)))
     }
 
     /// Notes a caller that is too early, and returns the time at which a run is due for it. `None` if one is due now.
     pub(crate) fn skip(&mut self, name: &Name, caller: &Caller, now: EntryTime) -> Option<WallMs> {
-        let stored = self.records.get(name)?;
-        let left = Millis(caller.at_least.0.saturating_sub(stored.elapsed(now).0));
         // A late duplicate must not start a run whose caller has already given up.
+        if caller.lock_id.is_some_and(|lock_id| self.is_given_back(name, lock_id)) {
+            return Some(now.wall);
+        }
+        self.confirm(name);
+        let stored = self.records.get(name)?;
+        let left = stored.left(caller.at_least, now);
         let is_retry = caller.lock_id.is_some() && caller.lock_id == stored.skipped;
         if left == Millis(0) && !is_retry {
             return None;
@@ -137,65 +196,97 @@ impl Jobs {
         self.change(name, |stored| {
             stored.job.skipped = Some(Skip { host: caller.host.clone(), at: now.wall, until });
             stored.skipped = caller.lock_id.or(stored.skipped);
+            stored.claims.leave(caller.lock_id);
         });
         Some(until)
     }
 
     /// Makes room for another job. Returns false if there is none.
-    pub(crate) fn make_room(&mut self, now: Stamp) -> bool {
+    pub(crate) fn make_room(&mut self, rules: Rules, now: EntryTime) -> bool {
         // Two for one, so that the records shrink back after a burst.
         for _ in 0..2 {
-            let oldest = self.due.first().filter(|(due, _)| *due <= now && self.len() >= JOBS_KEPT);
-            let Some((_, name)) = oldest.cloned() else { break };
+            let evicted = if rules == Rules::V1 { self.longest_due(now.stamp) } else { self.retired(now) };
+            let Some(name) = evicted.filter(|_| self.len() >= JOBS_KEPT).cloned() else { break };
             self.take(&name);
         }
         self.len() < JOBS
     }
 
+    fn longest_due(&self, now: Stamp) -> Option<&Name> {
+        let (due, name) = self.single.first().into_iter().chain(self.repeated.first()).min()?;
+        (*due <= now).then_some(name)
+    }
+
+    /// A job that its hosts no longer call. At a tick every job is due, so being due says nothing about that.
+    fn retired(&self, now: EntryTime) -> Option<&Name> {
+        let is_crowded = self.single.len() >= SINGLE_RUNS_KEPT || self.len() >= JOBS;
+        [(&self.single, is_crowded), (&self.repeated, false)].into_iter().find_map(|(index, is_crowded)| {
+            let (_, name) = index.first()?;
+            let stored = self.records.get(name).filter(|stored| stored.claims.session().is_none())?;
+            let patience = if is_crowded { stored.job.at_least } else { JOB_RETIRES_AFTER };
+            (stored.elapsed(now).0 >= stored.job.at_least.0 + patience.0).then_some(name)
+        })
+    }
+
     /// Starts a run that is due.
-    pub(crate) fn start(&mut self, name: Name, caller: Caller, now: EntryTime) {
+    pub(crate) fn start(&mut self, name: Name, caller: Caller, rules: Rules, now: EntryTime) {
         let mut last = self.take(&name);
+        let mut claims = last.as_ref().map_or_else(Claims::default, |last| last.claims.after_start(caller.lock_id));
+        last = last.filter(Stored::has_run);
         if let Some(last) = &mut last {
             assert!(last.elapsed(now) >= caller.at_least, "invariant 19: job {name} was started early");
-            // The caller holds the job's lock, so the last run has lost it.
+            // The caller holds the job's lock, so the last run has lost it, or its report is on its way.
             if last.job.outcome == RunOutcome::Running {
                 last.end(RunOutcome::Lost, String::new(), None);
+                claims.overtaken = last.run.filter(|_| rules == Rules::V2);
             }
         }
         let before = last.as_ref().map(|last| &last.job);
-        let job = JobRecord {
-            name,
-            host: caller.host,
-            started: now.wall,
-            at_least: caller.at_least,
-            outcome: if caller.lock_id.is_some() { RunOutcome::Running } else { RunOutcome::Unknown },
-            ended: None,
-            detail: String::new(),
-            created: before.map_or(now.wall, |job| job.created),
-            succeeded: before.and_then(|job| job.succeeded),
-            failures: before.map_or(0, |job| job.failures),
-            skipped: None,
-        };
-        self.exact_until = self.exact_until.max(now.stamp.after(caller.at_least.min(EXACT_FOR)));
-        self.insert(Stored { job, term: now.term, started: now.stamp, run: caller.lock_id, skipped: None });
+        let mut stored = Stored::new(name, caller, now);
+        stored.job.created = before.map_or(now.wall, |job| job.created);
+        stored.job.succeeded = before.and_then(|job| job.succeeded);
+        stored.job.failures = before.map_or(0, |job| job.failures);
+        self.exact_until = self.exact_until.max(now.stamp.after(stored.job.at_least.min(EXACT_FOR)));
+        self.insert(Stored { claims, ..stored });
     }
 
-    /// Ends a run, if it is the job's last and still running.
-    pub(crate) fn finish(&mut self, name: &Name, report: FinishRun, wall: WallMs) {
+    /// Records the end of a run.
+    pub(crate) fn finish(&mut self, name: &Name, report: FinishRun, rules: Rules, wall: WallMs) {
+        self.confirm_run(name, report.lock_id);
         self.change(name, |stored| {
-            if stored.run == Some(report.lock_id) && stored.job.outcome == RunOutcome::Running {
-                stored.end(report.outcome, report.detail, Some(wall));
+            let job = &mut stored.job;
+            if stored.run == Some(report.lock_id) {
+                // The end of the session can overtake the report, which knows better.
+                let corrects = rules == Rules::V2 && job.outcome == RunOutcome::Lost && report.outcome != job.outcome;
+                if corrects {
+                    job.failures = job.failures.saturating_sub(1);
+                }
+                if corrects || job.outcome == RunOutcome::Running {
+                    stored.end(report.outcome, report.detail, Some(wall));
+                }
+            } else if stored.claims.overtaken.take_if(|run| *run == report.lock_id).is_some()
+                && report.outcome == RunOutcome::Succeeded
+                && job.outcome != RunOutcome::Succeeded
+            {
+                // It ended before the last run began.
+                job.succeeded = Some(job.started);
+                job.failures = (!matches!(job.outcome, RunOutcome::Running | RunOutcome::Unknown)).into();
             }
         });
     }
 
-    /// Ends a page of the runs of a session that has ended. Returns whether it has more.
+    /// Ends a page of the runs and claims of a session that has ended. Returns whether it has more.
     pub(crate) fn lose_runs(&mut self, session: SessionId, reason: EndReason, wall: WallMs) -> bool {
         let detail = if reason == EndReason::SessionExpired { "its session expired" } else { "its session was closed" };
         for _ in 0..limits::PAGE {
             let next = self.running.range((session, Name::bound(""))..).next();
             let Some((_, name)) = next.filter(|(of, _)| *of == session).cloned() else { return false };
-            self.change(&name, |stored| stored.end(RunOutcome::Lost, detail.to_owned(), Some(wall)));
+            self.lose_claim(&name, session, detail, wall);
+            self.change(&name, |stored| {
+                if stored.running_in() == Some(session) {
+                    stored.end(RunOutcome::Lost, detail.to_owned(), Some(wall));
+                }
+            });
         }
         true
     }
@@ -210,29 +301,33 @@ impl Jobs {
         was_known
     }
 
-    fn change(&mut self, name: &Name, change: impl FnOnce(&mut Stored)) {
-        if let Some(mut stored) = self.take(name) {
-            change(&mut stored);
-            self.insert(stored);
-        }
+    fn change<T>(&mut self, name: &Name, change: impl FnOnce(&mut Stored) -> T) -> Option<T> {
+        let mut stored = self.take(name)?;
+        let result = change(&mut stored);
+        self.insert(stored);
+        Some(result)
     }
 
     fn insert(&mut self, stored: Stored) {
         let name = &stored.job.name;
-        self.due.insert((stored.due(), name.clone()));
-        self.running.extend(stored.running_in().map(|session| (session, name.clone())));
+        self.due_index(&stored).insert((stored.due(), name.clone()));
+        self.running.extend(stored.sessions().map(|session| (session, name.clone())));
         self.heap_bytes += stored.heap_bytes();
         self.records.insert(name.clone(), stored);
     }
 
     fn take(&mut self, name: &Name) -> Option<Stored> {
         let stored = self.records.remove(name)?;
-        self.due.remove(&(stored.due(), name.clone()));
-        if let Some(session) = stored.running_in() {
+        self.due_index(&stored).remove(&(stored.due(), name.clone()));
+        for session in stored.sessions() {
             self.running.remove(&(session, name.clone()));
         }
         self.heap_bytes -= stored.heap_bytes();
         Some(stored)
+    }
+
+    fn due_index(&mut self, stored: &Stored) -> &mut BTreeSet<(Stamp, Name)> {
+        if stored.job.created == stored.job.started { &mut self.single } else { &mut self.repeated }
     }
 
     pub(crate) fn without_indexes(&self) -> Jobs {
@@ -243,9 +338,10 @@ impl Jobs {
     /// Builds the indexes of decoded records. Returns false if they are impossible.
     pub(crate) fn restore(&mut self, now: Stamp, is_attached: impl Fn(SessionId) -> bool) -> bool {
         for (name, stored) in self.records.take_all() {
-            let is_in_session =
-                stored.job.outcome != RunOutcome::Running || stored.running_in().is_some_and(&is_attached);
-            if name != stored.job.name || !stored.job.is_within_bounds() || stored.started > now || !is_in_session {
+            let has_grant = stored.job.outcome != RunOutcome::Running || stored.run.is_some();
+            let is_in_session = has_grant && stored.sessions().all(&is_attached);
+            let is_sound = stored.job.is_within_bounds() && stored.started <= now && stored.has_sound_claims(now);
+            if name != stored.job.name || !is_sound || !is_in_session {
                 return false;
             }
             self.insert(stored);
@@ -257,7 +353,8 @@ impl Jobs {
     /// Adds a job from a backup, unless the shard is full. Its term is no leader's, so wall time counts.
     pub(crate) fn add_saved(&mut self, job: JobRecord) {
         self.take(&job.name);
-        let mut stored = Stored { job, term: Term(0), started: Stamp(0), run: None, skipped: None };
+        let mut stored =
+            Stored { job, term: Term(0), started: Stamp(0), run: None, skipped: None, claims: Claims::default() };
         if stored.job.outcome == RunOutcome::Running {
             stored.job.outcome = RunOutcome::Unknown;
             "it was running at the time of the backup".clone_into(&mut stored.job.detail);

@@ -63,7 +63,7 @@
 //!     it; and no waiter waits that could be granted.
 //! 18. The owner of a session or a webhook never changes.
 //! 19. While a job has a record, a run starts only if its caller's minimum has passed since the last run began.
-//! 20. The session of a running job is attached, and the run ends with the attachment.
+//! 20. The session of a running or claimed job is attached, and the run or the claim ends with the attachment.
 //!
 //! # Cost
 //!
@@ -129,8 +129,9 @@ pub use wardlock_protocol::*;
 #[doc(hidden)]
 pub mod internal {
     pub use wardlock_protocol::internal::{
-        Acquire, Answer, Batch, CREATE_REVISION, Command, FinishRun, JOB_NAME_BYTES, JOB_PAGE, JOBS, JOBS_KEPT,
-        JobRecord, Outcome, Query, RunOutcome, Skip, StartRun, job_key, job_name,
+        Acquire, Answer, Batch, CREATE_REVISION, ClaimJob, Command, FinishRun, GiveBackJob, JOB_NAME_BYTES, JOB_PAGE,
+        JOB_RETIRES_AFTER, JOBS, JOBS_KEPT, JobLock, JobRecord, Outcome, Query, RunOutcome, SINGLE_RUNS_KEPT, Skip,
+        StartRun, job_key, job_name,
     };
 
     pub use crate::{

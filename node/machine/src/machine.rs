@@ -11,7 +11,7 @@ use crate::{
     counters::Counters,
     effects::{ApplyContext, Effects},
     hooks::{HookWork, Hooks},
-    jobs::Jobs,
+    jobs::{Jobs, Rules},
     locks::{
         index::Locks,
         manager::{LockEntry, LockManager},
@@ -250,8 +250,13 @@ impl Machine {
             }
             Command::AckTxn(ask) => self.ack_txn(&ask),
 
-            Command::StartRun(ask) => self.start_run(ask, cx),
-            Command::FinishRun(report) => self.finish_run(report, cx),
+            Command::ClaimJob(ask) => self.claim_job(ask, cx),
+            Command::GiveBackJob(ask) => self.give_back_job(ask, cx),
+            Command::StartRun(ask) => self.start_run(ask, Rules::V1, cx),
+            Command::StartRunV2(ask) => self.start_run(ask, Rules::V2, cx),
+            Command::ConfirmRun { key, lock_id } => self.confirm_run(&key, lock_id),
+            Command::FinishRun(report) => self.finish_run(report, Rules::V1, cx),
+            Command::FinishRunV2(report) => self.finish_run(report, Rules::V2, cx),
             Command::MarkAbandoned { session } => self.mark_abandoned(session),
         };
         outcome.into()

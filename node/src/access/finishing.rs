@@ -31,6 +31,8 @@ pub(crate) fn may_send(caller: &Identified, command: &Command, machine: &Machine
     match command {
         Command::Release { .. }
         | Command::FinishRun(_)
+        | Command::ConfirmRun { .. }
+        | Command::GiveBackJob(_)
         | Command::CloseSession { .. }
         | Command::Deregister { session: Some(_), .. } => is_recent,
         Command::Cancel { request, .. } | Command::Withdraw { request, .. } | Command::Claim { request, .. } => {

@@ -5,7 +5,7 @@
 
 use wardlock_machine::{
     Act, Key, Mode, Name, Pattern, SessionId, Txn,
-    internal::{Command, FinishRun, Query, StartRun},
+    internal::{ClaimJob, Command, FinishRun, GiveBackJob, Query, StartRun},
 };
 use wardlock_wire::{LeaderQuery, internal::Op};
 
@@ -77,6 +77,8 @@ pub(crate) fn own_thing(op: &Op) -> Option<Own<'_>> {
             | Command::Cancel { .. }
             | Command::Withdraw { .. }
             | Command::FinishRun(_)
+            | Command::ConfirmRun { .. }
+            | Command::GiveBackJob(_)
             | Command::ReportHealth { .. }),
         ) => command.session().map(Own::Session),
         // A heartbeat over HTTP reads its instance first.
@@ -114,9 +116,11 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::NumberWaiter { key, .. }
         | Command::Claim { key, .. }
         | Command::Withdraw { key, .. } => Demand::One(Need::on(Write, key)),
-        Command::StartRun(StartRun { key, .. }) | Command::FinishRun(FinishRun { key, .. }) => {
-            Demand::One(Need::on(Write, key))
-        }
+        Command::ClaimJob(ClaimJob { key, .. })
+        | Command::GiveBackJob(GiveBackJob { key, .. })
+        | Command::ConfirmRun { key, .. }
+        | Command::StartRun(StartRun { key, .. })
+        | Command::FinishRun(FinishRun { key, .. }) => Demand::One(Need::on(Write, key)),
         Command::Break { key, .. } | Command::BreakGrant { key, .. } => Demand::One(Need::on(Break, key)),
         Command::Configure(ask) => Demand::One(named(Write, Config, &ask.key)),
         Command::Register(ask) => Demand::One(named(Write, Service, &ask.key)),
@@ -143,6 +147,8 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::AdmitAtHome { .. }
         | Command::Detached { .. }
         | Command::MarkAbandoned { .. }
+        | Command::StartRunV2(_)
+        | Command::FinishRunV2(_)
         | Command::BeginAttach { .. }
         | Command::FinishAttach { .. }
         | Command::AbortAttach { .. }
@@ -189,7 +195,7 @@ fn of_query(query: &Query) -> Demand<'_> {
         Query::List { kind, prefix, .. } => Demand::One(Need::any(Read, kind_of(*kind), prefix)),
         Query::Configs { prefix, .. } => Demand::One(Need::any(Read, Config, prefix)),
         Query::Services { prefix, .. } => Demand::One(Need::any(Read, Service, prefix)),
-        Query::Jobs { prefix, .. } => Demand::One(Need::any(Read, Lock, prefix)),
+        Query::Jobs { prefix, .. } | Query::JobsV2 { prefix, .. } => Demand::One(Need::any(Read, Lock, prefix)),
         Query::JobsToSave { .. } => Demand::One(ADMINISTER),
         Query::Tree { key } => Demand::One(Need::any(Read, Lock, key.name.as_str())),
         Query::Waits { .. } => Demand::Either(Need::any(Read, Lock, ""), Need::any(Read, Election, "")),

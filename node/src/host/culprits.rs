@@ -1,12 +1,11 @@
-//! Names the clients, locks and jobs behind a symptom: for `wardlock cluster clients`, and in the labels that alerts show.
+//! Names the clients and locks behind a symptom: for `wardlock cluster clients`, and in the labels that alerts show.
 
 use std::time::Duration;
 
-use ring::digest::{SHA256, digest};
 use wardlock_link::{Peer, Replier};
 use wardlock_machine::{
     Machine, UsageScan,
-    internal::{client_id, fullest_session, job_records, longest_blocking},
+    internal::{client_id, fullest_session, longest_blocking},
     limits,
 };
 use wardlock_placement::GroupId;
@@ -26,8 +25,6 @@ const BLOCKING: Duration = Duration::from_secs(60);
 const DOMINANT_SHARE: f64 = 0.8;
 const DOMINANT_RATE: f64 = 10.0;
 const OTHER_CLIENTS: usize = 2;
-/// Maximum number of a shard's jobs that have series.
-const JOB_SERIES: usize = 500;
 
 /// Counts a request without a session for its caller. Its shard's leader counts any other by the session's client id.
 pub(super) fn count_caller(cx: &Context, body: &Body, peer: &Peer, credential: Option<&Credential>, reply: &Replier) {
@@ -108,30 +105,11 @@ pub(super) fn sample_blocking(
     }
 }
 
-/// Adds the jobs of a shard that this node leads.
-pub(super) fn sample_jobs(cx: &Context, sample: &mut Sample, machine: &Machine) {
-    let now = cx.parts.clock.wall();
-    let is_hidden = hides_names(cx);
-    for job in job_records(machine).take(JOB_SERIES) {
-        // An alert needs to tell the jobs apart, even if it must not name them.
-        let name = if is_hidden { fingerprint(job.name.as_str()) } else { job.name.to_string() };
-        let labels = [("name", name.as_str())];
-        let age = Duration::from_millis(now.0.saturating_sub(job.succeeded.unwrap_or(job.created).0));
-        sample.max("wardlock_job_failures", &labels, job.failures.into());
-        sample.max("wardlock_job_success_age_seconds", &labels, age.as_secs_f64());
-    }
-}
-
-/// The first 16 digits that `sha256sum` prints.
-fn fingerprint(name: &str) -> String {
-    digest(&SHA256, name.as_bytes()).as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn shown<'a>(cx: &Context, name: &'a str) -> &'a str {
     if hides_names(cx) { "(hidden)" } else { name }
 }
 
 /// Anybody who reaches the probes can read the metrics, so they reveal no name that access control protects.
-fn hides_names(cx: &Context) -> bool {
+pub(super) fn hides_names(cx: &Context) -> bool {
     cx.gate.present().is_some_and(|present| present.rules.policy.mode == AccessMode::On)
 }

@@ -9,10 +9,7 @@ use std::{
 
 use futures_util::FutureExt;
 use wardlock_link::{CallHandler, Peer, Replier, internal::set_connection};
-use wardlock_machine::{
-    Limit, Machine,
-    internal::{Command, Outcome},
-};
+use wardlock_machine::{Limit, Machine, internal::Outcome};
 use wardlock_placement::{GroupId, Level, MapVersion, NodeId, PLACEMENT, ReplicaId};
 use wardlock_wire::{
     LeaderAnswer, LeaderQuery, LeadershipClaim, Standing,
@@ -251,7 +248,7 @@ impl Host {
             && level > self.cx.level()
         {
             // A job has another way to run, and must not end the chance of a rollback.
-            let is_needed = !matches!(command, Command::StartRun(_) | Command::FinishRun(_));
+            let is_needed = !command.is_for_job();
             return reply.answer(match is_needed && cluster_version::ask_for(&self.cx, level) {
                 true => Err(Refusal::RaisingVersion),
                 false => Ok(Response::Outcome(Outcome::Unsupported)),

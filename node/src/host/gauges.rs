@@ -58,7 +58,7 @@ impl Host {
             {
                 group.replica.machine(|machine| {
                     sample_shard(sample, machine, usage, view, now);
-                    culprits::sample_jobs(&self.cx, sample, machine);
+                    super::job_series::sample_jobs(&self.cx, sample, machine);
                     culprits::sample_full_session(&self.cx, sample, machine, &scan);
                     if let Some(view) = view {
                         culprits::sample_blocking(&self.cx, sample, group.id, view, machine, &scan);

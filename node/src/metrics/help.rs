@@ -18,7 +18,7 @@ pub(super) fn describe() {
     );
     describe_gauge!(
         "wardlock_job_failures",
-        "Runs of a job since its last success that have failed, timed out or were lost"
+        "Runs of a job since its last success that have failed, timed out, were lost or did not start"
     );
     describe_gauge!("wardlock_job_success_age_seconds", "Time since a job's last success, or else since its first run");
     describe_gauge!(

@@ -12,6 +12,7 @@ mod etcd;
 mod health;
 mod hibernation;
 mod idempotency;
+mod jobs;
 mod large_answers;
 mod late_answers;
 mod load;

@@ -376,4 +376,19 @@ pub enum Command {
         /// The session.
         session: SessionId,
     },
+    /// Claims a job. The outcome is [`Outcome::Done`], [`Outcome::Skipped`] or [`Outcome::JobStarting`].
+    ClaimJob(ClaimJob),
+    /// Gives a job back. The outcome is [`Outcome::JobStarting`] if the job's lock is held, but may be free soon.
+    GiveBackJob(GiveBackJob),
+    /// Reports that the function of a run begins, so that its rivals stop waiting.
+    ConfirmRun {
+        /// The [key of the record](jobs::job_key).
+        key: Key,
+        /// The grant with which the run was started.
+        lock_id: LockId,
+    },
+    /// A leader's form of [`Command::StartRun`]. It evicts no job that still runs.
+    StartRunV2(StartRun),
+    /// A leader's form of [`Command::FinishRun`]. It also corrects a run that the shard has taken for lost.
+    FinishRunV2(FinishRun),
 }

@@ -100,6 +100,11 @@ impl Command {
 
             Command::StartRun(ask) => CLIENT.key(&ask.key).session(ask.lock_id.session).grows(),
             Command::FinishRun(ask) => CLIENT.key(&ask.key).session(ask.lock_id.session),
+            Command::StartRunV2(ask) => LEADER.key(&ask.key).session(ask.lock_id.session).grows(),
+            Command::FinishRunV2(ask) => LEADER.key(&ask.key).session(ask.lock_id.session),
+            Command::ClaimJob(ask) => CLIENT.key(&ask.key).session(ask.session).grows(),
+            Command::GiveBackJob(ask) => CLIENT.key(&ask.key).session(ask.session),
+            Command::ConfirmRun { key, lock_id } => CLIENT.key(key).session(lock_id.session),
 
             Command::Configure(ask) => CommandFacts { grows: ask.change != Change::Delete, ..CLIENT.key(&ask.key) },
 
@@ -179,8 +184,10 @@ impl Command {
                 name(&ask.key) + metadata(&ask.metadata) + text(&ask.value)
             }
             Command::Convert(ask) => name(&ask.key),
-            Command::StartRun(ask) => name(&ask.key),
-            Command::FinishRun(ask) => name(&ask.key) + ask.detail.len(),
+            Command::StartRun(ask) | Command::StartRunV2(ask) => name(&ask.key),
+            Command::FinishRun(ask) | Command::FinishRunV2(ask) => name(&ask.key) + ask.detail.len(),
+            Command::ClaimJob(ask) => name(&ask.key),
+            Command::GiveBackJob(ask) => name(&ask.key) + ask.detail.len(),
             Command::Release { key, .. }
             | Command::Renew { key, .. }
             | Command::Cancel { key, .. }
@@ -188,6 +195,7 @@ impl Command {
             | Command::Withdraw { key, .. }
             | Command::DropHook { key, .. }
             | Command::NumberWaiter { key, .. }
+            | Command::ConfirmRun { key, .. }
             | Command::RecordKey { key, .. } => name(key),
             Command::Break { key, reason } | Command::BreakGrant { key, reason, .. } => name(key) + reason.len(),
             Command::Proclaim { key, value, .. } => name(key) + value.len(),
@@ -253,8 +261,11 @@ impl Command {
             Command::Reserve(ask) => fields::reserve(ask),
             Command::Renew { lease, .. } => fields::lease(*lease),
             Command::Convert(ask) => fields::convert(ask),
-            Command::StartRun(ask) => ask.is_within_bounds(),
-            Command::FinishRun(ask) => ask.is_within_bounds(),
+            Command::StartRun(ask) | Command::StartRunV2(ask) => ask.is_within_bounds(),
+            Command::FinishRun(ask) | Command::FinishRunV2(ask) => ask.is_within_bounds(),
+            Command::ClaimJob(ask) => ask.is_within_bounds(),
+            Command::GiveBackJob(ask) => ask.is_within_bounds(),
+            Command::ConfirmRun { key, .. } => job_name(key).is_some(),
             Command::Break { reason, .. } | Command::BreakGrant { reason, .. } => fields::label(reason),
             Command::Proclaim { key, value, .. } => fields::proclaim(key, value),
             Command::BreakDeadlock(ask) => fields::break_deadlock(ask),
@@ -333,6 +344,7 @@ impl Query {
             | Query::Services { .. }
             | Query::Hooks { .. }
             | Query::Jobs { .. }
+            | Query::JobsV2 { .. }
             | Query::JobsToSave { .. }
             | Query::Waits { .. } => QueryTarget::Each,
         }
@@ -360,6 +372,7 @@ impl Query {
             Query::List { prefix, after, .. }
             | Query::Configs { prefix, after, .. }
             | Query::Jobs { prefix, after, .. }
+            | Query::JobsV2 { prefix, after, .. }
             | Query::Services { prefix, after, .. } => prefix.len() + text(after),
             Query::Hooks { after, .. } | Query::JobsToSave { after } => text(after),
             Query::Waits { after } => after.as_ref().map_or(0, name),
@@ -379,6 +392,7 @@ impl Query {
             Query::List { prefix, after, .. }
             | Query::Configs { prefix, after, .. }
             | Query::Jobs { prefix, after, .. }
+            | Query::JobsV2 { prefix, after, .. }
             | Query::Services { prefix, after, .. } => prefix.len() <= limits::NAME_BYTES && name(after),
             Query::Hooks { after, .. } | Query::JobsToSave { after } => name(after),
             Query::Service { tag, after, .. } => tag.as_deref().is_none_or(fields::label) && name(after),

@@ -177,6 +177,17 @@ pub enum Query {
         /// Only names after this one.
         after: Option<String>,
     },
+    /// Like [`Query::Jobs`], with the outcomes of claims and with a filter. The answer is [`Answer::Jobs`].
+    JobsV2 {
+        /// The beginning of the names.
+        prefix: String,
+        /// Only names after this one.
+        after: Option<String>,
+        /// Maximum number of entries, at most [`JOB_PAGE`](crate::internal::JOB_PAGE).
+        limit: u32,
+        /// Only jobs that are [unhealthy](JobRecord::is_unhealthy) at this time.
+        unhealthy_at: Option<WallMs>,
+    },
 }
 
 /// The answer to a [`Query`] of the same name.

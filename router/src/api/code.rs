@@ -155,6 +155,8 @@ codes! {
         "The instance lives as long as `sessionId`, so it takes no heartbeats.";
     Skipped = "skipped", CONFLICT, No, "The job is skipped",
         "The last run began less than `atLeast` ago. The next is due at `dueAt`.";
+    Starting = "starting", CONFLICT, No, "Another host is starting the job",
+        "Another host has taken the job, and may still give it back: send a new request after a pause.";
     VersionMismatch = "version-mismatch", CONFLICT, No, "The path has another version",
         "The path is at `currentVersion`, not at `expectedVersion`: read it again.";
     WaitTimeout = "wait-timeout", CONFLICT, No, "The wait for the lock timed out",

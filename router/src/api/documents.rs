@@ -94,8 +94,8 @@ pub fn history(name: &Name, trail: &Trail) -> Value {
 
 /// A job with its last run.
 #[doc(hidden)]
-pub fn job(job: &JobRecord) -> Value {
-    document(&JobDoc::from(job))
+pub fn job(job: &JobRecord, now: WallMs) -> Value {
+    document(&JobDoc::new(job, now))
 }
 
 /// The most contended locks.

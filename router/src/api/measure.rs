@@ -113,7 +113,9 @@ impl Route {
     /// `None` for the calls of operators and probes, and for a batch, whose calls count one by one.
     pub(super) fn request_kind(&self) -> Option<RequestKind> {
         match self {
-            Route::Acquire(_) | Route::AcquireSet | Route::Convert(_) | Route::Elect(_) => Some(RequestKind::Acquire),
+            Route::Acquire(_) | Route::AcquireJob(_) | Route::AcquireSet | Route::Convert(_) | Route::Elect(_) => {
+                Some(RequestKind::Acquire)
+            }
             Route::KeepAlive(_) => Some(RequestKind::KeepAlive),
             Route::FenceCheck => Some(RequestKind::Read),
             Route::Watch | Route::Observe(_) | Route::Socket | Route::Tunnel => Some(RequestKind::Other),

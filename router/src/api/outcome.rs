@@ -94,8 +94,9 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
             Code::Unavailable,
             "this needs a higher cluster version: upgrade all nodes, and start those that are down",
         ),
-        Outcome::TooManyJobs => {
-            refused(Code::Quota, "the shard has its maximum number of jobs that are not due yet").with("limit", "jobs")
+        Outcome::TooManyJobs => refused(Code::Quota, "the shard has its maximum number of jobs").with("limit", "jobs"),
+        Outcome::JobStarting => {
+            refused(Code::Starting, "the job is due, and another host may be about to run it; ask again after a pause")
         }
         Outcome::Done
         | Outcome::Numbered { .. }

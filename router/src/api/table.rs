@@ -162,8 +162,12 @@ calls! {
             => Elections, elections::list_elections(query: elections::ListElectionsRequest);
     }
     "jobs" {
+        POST "/jobs/{*jobName}/acquire" as "acquire_job"
+            => AcquireJob(name: Name), jobs::acquire_job(body: jobs::AcquireJobRequest);
         POST "/jobs/{*jobName}/start" as "start_run"
             => StartRun(name: Name), jobs::start_run(body: jobs::StartRunRequest);
+        POST "/jobs/{*jobName}/confirm" as "confirm_run"
+            => ConfirmRun(name: Name), jobs::confirm_run(body: jobs::ConfirmRunRequest);
         POST "/jobs/{*jobName}/finish" as "finish_run"
             => FinishRun(name: Name), jobs::finish_run(body: jobs::FinishRunRequest);
         GET "/jobs" as "jobs"

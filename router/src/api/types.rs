@@ -174,6 +174,8 @@ scalars! {
     LockDelay(Millis) = duration(Millis(0), limits::LEASE_MAX);
     /// The minimum time since the start of the job's last run, in seconds.
     AtLeast(Millis) = duration(limits::LEASE_MIN, limits::LEASE_MAX);
+    /// This call never waits. It takes the field so that a client can send it like any other acquire.
+    NoWait(Millis) = duration(Millis(0), Millis(0));
     /// The time that the call may take beyond its `wait`, in seconds; by default 5.
     Timeout(Millis) = duration(Millis(100), Millis(60_000));
     /// Maximum time to wait for a page of events, in seconds.
@@ -214,8 +216,9 @@ scalars! {
         ["granted", "ended", "enrolled", "proclaimed", "put", "deleted", "registered", "deregistered", "health"],
         |name| name,
     );
-    /// `timed-out`: the run was stopped at its time limit. `lost`: it has lost its lock.
-    RunOutcome(internal::RunOutcome) = one_of(internal::RunOutcome::ENDS, internal::RunOutcome::name);
+    /// `timed-out`: the run was stopped at its time limit. `lost`: it has lost its lock. `not-started`: the host has
+    /// not begun the job and never will, so another host may run it.
+    RunOutcome(internal::RunOutcome) = one_of(internal::RunOutcome::REPORTS, internal::RunOutcome::name);
     /// All but `critical` count as healthy.
     InstanceHealth(Health) = one_of(Health::ALL, Health::name);
     /// `waits`: by the number of requests that found the lock held. `waited`: by the time that requests waited.

@@ -4,6 +4,15 @@
 
 pub use crate::{
     compat::{command_from_released, outcome_into_released},
-    messages::{Message, call::*, comparison::*, forward::*, legacy, level::log_level, reply::*, requests::*},
+    messages::{
+        Message,
+        call::*,
+        comparison::*,
+        forward::*,
+        legacy,
+        level::{latest_form, log_level},
+        reply::*,
+        requests::*,
+    },
     starts::{History, start_id},
 };

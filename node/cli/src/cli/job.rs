@@ -4,10 +4,10 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use wardlock_client::Client;
+use wardlock_client::{Client, internal::read_jobs};
 use wardlock_machine::{
     Key, Name, WallMs,
-    internal::{Answer, Command, JOB_NAME_BYTES, JOB_PAGE, JobRecord, Outcome, Query, RunOutcome, job_key},
+    internal::{Command, JOB_NAME_BYTES, JobRecord, Outcome, RunOutcome, job_key},
 };
 use wardlock_placement::Level;
 use wardlock_router::http::documents;
@@ -15,7 +15,7 @@ use wardlock_router::http::documents;
 use super::{
     args,
     connect::{Server, TIMEOUT},
-    refusals, remote, stale, view,
+    refusals, remote, view,
 };
 use crate::common::{
     failure::Failure,
@@ -56,12 +56,18 @@ Example:
 /// List jobs with their last runs.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Example:
-  wardlock job ls --prefix cron/")]
+Examples:
+  wardlock job ls --prefix cron/
+  wardlock job ls --unhealthy")]
 struct Ls {
     /// Only names with this prefix.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
+
+    /// Only jobs that are failing or overdue. A job is failing from a run that goes wrong or does not start until its next
+    /// success. It is overdue if no run has begun for twice its minimum.
+    #[arg(long)]
+    unhealthy: bool,
 
     /// Maximum number of results.
     #[arg(long, value_name = "COUNT", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
@@ -88,30 +94,26 @@ pub(super) async fn run(args: JobArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Reads up to `limit` jobs, in the order of their names.
-async fn read(client: &Client, prefix: &str, limit: usize) -> Result<Vec<JobRecord>, Failure> {
-    if client.raw().shard_map().roster.level < Level::EXTENSIBLE {
+async fn read(
+    client: &Client,
+    prefix: &str,
+    limit: usize,
+    unhealthy_at: Option<WallMs>,
+) -> Result<Vec<JobRecord>, Failure> {
+    let map = client.raw().shard_map();
+    if map.roster.level < Level::EXTENSIBLE {
         return Err(Failure::error(
             "the cluster keeps no records of jobs before its upgrade is finalized: see `wardlock cluster finalize --help`",
         ));
     }
-    let mut jobs: Vec<JobRecord> = Vec::new();
-    loop {
-        let wanted = JOB_PAGE.min(limit - jobs.len());
-        let after = jobs.last().map(|job| job.name.to_string());
-        let query = Query::Jobs { prefix: prefix.to_owned(), after, limit: wanted as u32 };
-        let answer = client.shards().read(query, TIMEOUT).await.map_err(Failure::error)?;
-        let Answer::Jobs(page) = answer else { return Err(stale::unexpected()) };
-        let is_last = page.len() < wanted;
-        jobs.extend(page);
-        if is_last || jobs.len() >= limit {
-            return Ok(jobs);
-        }
-    }
+    let read = |query| client.shards().read(query, TIMEOUT);
+    read_jobs(&map, prefix, None, limit, unhealthy_at, read).await.map_err(Failure::error)
 }
 
 async fn list(client: &Client, args: &Ls, output: Format) -> Result<ExitCode, Failure> {
-    let jobs = read(client, &args.prefix, args.limit as usize).await?;
-    let document = || json!({ "jobs": jobs.iter().map(documents::job).collect::<Vec<Value>>() });
+    let now = view::wall_now();
+    let jobs = read(client, &args.prefix, args.limit as usize, args.unhealthy.then_some(now)).await?;
+    let document = || json!({ "jobs": jobs.iter().map(|job| documents::job(job, now)).collect::<Vec<Value>>() });
     let text = || {
         let mut table = Table::new(["NAME", "OUTCOME", "HOST", "STARTED", "TOOK", "LAST SUCCESS", "DUE"]);
         for job in &jobs {
@@ -135,7 +137,7 @@ async fn list(client: &Client, args: &Ls, output: Format) -> Result<ExitCode, Fa
 }
 
 async fn show(client: &Client, name: &Name, output: Format) -> Result<ExitCode, Failure> {
-    let first = read(client, name.as_str(), 1).await?.pop();
+    let first = read(client, name.as_str(), 1, None).await?.pop();
     let Some(job) = first.filter(|job| job.name == *name) else {
         let delay = remote::object(client, record_key(name)?).await?.and_then(|lock| lock.lock_delay_until);
         return Err(no_record(name, delay));
@@ -161,7 +163,7 @@ async fn show(client: &Client, name: &Name, output: Format) -> Result<ExitCode, 
         }));
         lines.iter().map(|line| output::printable(line) + "\n").collect()
     };
-    output::show(output, || documents::job(&job), text)
+    output::show(output, || documents::job(&job, view::wall_now()), text)
 }
 
 async fn reset(client: &Client, name: &Name, output: Format) -> Result<ExitCode, Failure> {
@@ -206,7 +208,11 @@ fn outcome(job: &JobRecord) -> String {
 }
 
 fn run_time(job: &JobRecord) -> Option<String> {
-    let ended = if job.outcome == RunOutcome::Running { view::wall_now() } else { job.ended? };
+    let ended = match job.outcome {
+        RunOutcome::Running => view::wall_now(),
+        RunOutcome::NotStarted => return None,
+        _ => job.ended?,
+    };
     let ms = ended.0.saturating_sub(job.started.0);
     let rounded = if ms < 1_000 { ms } else { ms / 1_000 * 1_000 };
     Some(humantime::format_duration(Duration::from_millis(rounded)).to_string())
@@ -217,6 +223,10 @@ fn ago(at: WallMs) -> String {
 }
 
 fn due(job: &JobRecord) -> String {
-    let at = job.started.after(job.at_least);
-    if at <= view::wall_now() { "now".to_owned() } else { view::time(at) }
+    let now = view::wall_now();
+    match job.due() {
+        at if job.is_overdue(now) => format!("overdue by {}", view::age(at)),
+        at if at <= now => "now".to_owned(),
+        at => view::time(at),
+    }
 }

@@ -32,7 +32,9 @@ fn a_run_is_recorded_and_the_next_is_skipped_until_it_is_due() {
     let _place = place();
     let dev = Dev::anywhere(&[]);
     run(&dev, 3, "lock run --at-least 30d job -- sh -c 'sleep 0.2; exit 3'");
-    says(&dev, 0, "job ls", "failed: exit status 3");
+    run(&dev, 0, "lock run --at-least 1h healthy -- true");
+    let unhealthy = run(&dev, 0, "job ls --unhealthy");
+    assert!(unhealthy.contains("failed: exit status 3") && !unhealthy.contains("healthy"), "{unhealthy}");
     says(&dev, 75, "lock run --at-least 1h job -- true", "already run");
     assert_eq!(run(&dev, 0, "lock run --at-least 1h --skip-quietly job -- echo ran"), "");
     says(&dev, 0, "job show job", "last skip");
@@ -52,6 +54,37 @@ fn a_run_is_recorded_and_the_next_is_skipped_until_it_is_due() {
 }
 
 #[test]
+fn a_job_that_is_given_back_over_http_goes_to_the_next_host() {
+    let _place = place();
+    let dev = Dev::anywhere(&[]);
+    let [first, second] = ["first", "second"].map(|host| json!({"sessionId": dev.open(host, 600.0), "atLeast": 3600}));
+    let post = |verb: &str, body: &Value| dev.post(&format!("/jobs/cron/report/{verb}"), body);
+    let lock_id = post("acquire", &first).text("lockId");
+    assert_eq!(dev.get("/jobs/cron/report").text("outcome"), "starting");
+    assert_eq!(post("start", &json!({"lockId": lock_id, "atLeast": 3600})).status, 200);
+    assert_eq!(post("acquire", &second).text("code"), "starting");
+
+    assert_eq!(post("finish", &json!({"lockId": lock_id, "outcome": "not-started"})).status, 200);
+    let listed = dev.get("/jobs?unhealthy=true").json();
+    assert_eq!((&listed["jobs"][0]["outcome"], &listed["jobs"][0]["failing"]), (&json!("not-started"), &json!(true)));
+    assert_eq!(post("acquire", &second).text("code"), "starting", "the lock is still held");
+    dev.release("cron/report", &lock_id);
+
+    let mut numbered = second.clone();
+    numbered["seq"] = 1.into();
+    assert_eq!(post("acquire", &numbered).text("lockId"), post("acquire", &numbered).text("lockId"));
+    numbered["cancel"] = true.into();
+    assert_eq!(post("acquire", &numbered).json()["cancelled"], true);
+    assert_eq!(dev.get("/jobs/cron/report").text("outcome"), "not-started");
+
+    let lock_id = post("acquire", &second).text("lockId");
+    assert_eq!(post("start", &json!({"lockId": lock_id, "atLeast": 3600})).status, 200);
+    assert_eq!(post("confirm", &json!({"lockId": lock_id})).status, 200);
+    assert_eq!(post("acquire", &first).text("code"), "skipped");
+    assert_eq!(dev.get("/jobs?unhealthy=true").json()["jobs"], json!([]));
+}
+
+#[test]
 fn a_command_that_hangs_is_stopped_at_its_limit() {
     let _place = place();
     let dev = Dev::anywhere(&[]);
@@ -66,7 +99,7 @@ fn a_hung_run_is_not_skipped_in_silence_and_can_be_broken() {
     let _place = place();
     let dev = Dev::anywhere(&[]);
     let mut hung = command(&dev, "lock run --ttl 600 --at-least 1h job -- sleep 600").spawn().unwrap();
-    dev.until("/jobs/job", TIMEOUT, |job| job.status == 200);
+    dev.until("/jobs/job", TIMEOUT, |job| job.status == 200 && job.text("outcome") == "running");
     assert_eq!(run(&dev, 0, "lock run --at-least 1h --skip-quietly job -- echo ran"), "");
     std::thread::sleep(std::time::Duration::from_millis(100));
     says(&dev, 75, "lock run --at-least 100ms --skip-quietly job -- true", "held by");

@@ -37,6 +37,16 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::Attach { session, shard: ShardId(3) },
         Command::AdmitAtHome { session, shard: ShardId(3) },
         Command::Detached { session, shard: ShardId(3) },
+        Command::ClaimJob(ClaimJob { key: job.clone(), session, at_least: Millis(1_000) }),
+        Command::StartRunV2(StartRun { key: job.clone(), lock_id, at_least: Millis(1_000) }),
+        Command::GiveBackJob(GiveBackJob {
+            key: job.clone(),
+            session,
+            lock: JobLock::Granted(lock_id),
+            detail: "stop".into(),
+        }),
+        Command::ConfirmRun { key: job.clone(), lock_id },
+        Command::FinishRunV2(FinishRun { key: job.clone(), lock_id, outcome: RunOutcome::Lost, detail: String::new() }),
         Command::StartRun(StartRun { key: job.clone(), lock_id, at_least: Millis(1_000) }),
         Command::FinishRun(FinishRun {
             key: job,
@@ -162,6 +172,7 @@ pub(super) fn all_queries() -> Vec<Query> {
         Query::Trail { key: machine::key(0), limit: 9 },
         Query::Jobs { prefix: "k".into(), after: Some("k0".into()), limit: 9 },
         Query::JobsToSave { after: None },
+        Query::JobsV2 { prefix: "k".into(), after: None, limit: 9, unhealthy_at: Some(WallMs(9_000)) },
         Query::Fence { checks: vec![(machine::key(0), Token(1)), (machine::key(1), Token(9))] },
     ]
 }

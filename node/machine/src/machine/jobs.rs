@@ -1,20 +1,49 @@
 //! The commands and queries of scheduled jobs.
 
-use std::ops::Bound;
+use std::{borrow::Cow, ops::Bound};
 
 use wardlock_protocol::internal::*;
 
 use crate::{
     collections::table::{LockHandle, SessionHandle},
     effects::ApplyContext,
-    jobs::{Caller, EntryTime},
+    jobs::{Caller, EntryTime, Rules},
     machine::{LazyOutcome, Machine, RestoreError},
     sessions::dedup::CachedOutcome,
     viewer::Viewer,
 };
 
 impl Machine {
-    pub(super) fn start_run(&mut self, ask: StartRun, cx: &ApplyContext<'_>) -> Outcome {
+    pub(super) fn claim_job(&mut self, ask: ClaimJob, cx: &ApplyContext<'_>) -> Outcome {
+        let Some(name) = job_name(&ask.key).filter(|_| ask.is_within_bounds()) else {
+            return Outcome::Limit(Limit::Field);
+        };
+        let Some(attachment) = self.manager.attached_session(ask.session) else { return Outcome::NotAttached };
+        let now = self.entry_time(cx);
+        let caller = self.caller(attachment, ask.at_least, None);
+        let refusal = if self.jobs.is_starting(&name, ask.session, now.stamp) {
+            Some(Outcome::JobStarting)
+        } else {
+            self.refuse_run(&name, &ask.key, &caller, Rules::V2, now)
+        };
+        match refusal {
+            // The retry of a call whose answer was lost must go on to its grant, or nobody would release that.
+            Some(_) if self.jobs.may_hold_lock(&name, ask.session) => {}
+            Some(refusal) => return refusal,
+            None => self.jobs.claim(name, caller, ask.session, self.manager.attached[attachment].holder.ttl(), now),
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn give_back_job(&mut self, ask: GiveBackJob, cx: &ApplyContext<'_>) -> Outcome {
+        let Some(name) = job_name(&ask.key).filter(|_| ask.is_within_bounds()) else {
+            return Outcome::Limit(Limit::Field);
+        };
+        let now = self.entry_time(cx);
+        if self.jobs.give_back(&name, ask, now) { Outcome::JobStarting } else { Outcome::Done }
+    }
+
+    pub(super) fn start_run(&mut self, ask: StartRun, rules: Rules, cx: &ApplyContext<'_>) -> Outcome {
         let StartRun { key, lock_id, at_least } = ask;
         let Some(name) = job_name(&key).filter(|_| fields::lease(Some(at_least))) else {
             return Outcome::Limit(Limit::Field);
@@ -28,26 +57,38 @@ impl Machine {
         }
         let now = self.entry_time(cx);
         let caller = self.caller(attachment, at_least, Some(lock_id));
-        if let Some(until) = self.jobs.skip(&name, &caller, now) {
-            return Outcome::Skipped { until, job: self.jobs.get(&name).cloned().map(Box::new) };
+        if let Some(refusal) = self.refuse_run(&name, &key, &caller, rules, now) {
+            return refusal;
         }
-        if self.jobs.get(&name).is_none() {
-            if let Some(until) = self.delayed_until(&key, now) {
-                return Outcome::Skipped { until, job: None };
-            }
-            if !self.jobs.make_room(now.stamp) {
-                return Outcome::TooManyJobs;
-            }
+        if !self.jobs.start_claimed(&name, lock_id, at_least, now) {
+            self.jobs.start(name, caller, rules, now);
         }
-        self.jobs.start(name, caller, now);
         Outcome::Done
     }
 
-    pub(super) fn finish_run(&mut self, report: FinishRun, cx: &ApplyContext<'_>) -> Outcome {
+    /// The outcome for a caller that cannot run the job. Without one, the job is due and there is room for its record.
+    fn refuse_run(&mut self, name: &Name, key: &Key, caller: &Caller, rules: Rules, now: EntryTime) -> Option<Outcome> {
+        if self.jobs.contains(name) {
+            let until = self.jobs.skip(name, caller, now)?;
+            return Some(Outcome::Skipped { until, job: self.jobs.last_run(name).cloned().map(Box::new) });
+        }
+        if let Some(until) = self.delayed_until(key, now) {
+            return Some(Outcome::Skipped { until, job: None });
+        }
+        (!self.jobs.make_room(rules, now)).then_some(Outcome::TooManyJobs)
+    }
+
+    pub(super) fn confirm_run(&mut self, key: &Key, lock_id: LockId) -> Outcome {
+        let Some(name) = job_name(key) else { return Outcome::Limit(Limit::Field) };
+        self.jobs.confirm_run(&name, lock_id);
+        Outcome::Done
+    }
+
+    pub(super) fn finish_run(&mut self, report: FinishRun, rules: Rules, cx: &ApplyContext<'_>) -> Outcome {
         let Some(name) = job_name(&report.key).filter(|_| report.is_within_bounds()) else {
             return Outcome::Limit(Limit::Field);
         };
-        self.jobs.finish(&name, report, cx.wall);
+        self.jobs.finish(&name, report, rules, cx.wall);
         Outcome::Done
     }
 
@@ -60,7 +101,7 @@ impl Machine {
 
     /// The job that a client up to 0.4.0 starts with this request, if the job has a record.
     pub(super) fn job_started_by(&self, acquire: &Acquire) -> Option<Name> {
-        acquire.started_job().filter(|name| self.jobs.get(name).is_some())
+        acquire.started_job().filter(|name| self.jobs.contains(name))
     }
 
     pub(super) fn mark_abandoned(&mut self, session: SessionId) -> Outcome {
@@ -88,7 +129,7 @@ impl Machine {
         }
         let outcome = self.acquire_new(at, acquire, attachment, cx);
         if matches!(outcome, LazyOutcome::Grant(..)) {
-            self.jobs.start(name, caller, now);
+            self.jobs.start(name, caller, Rules::V1, now);
         }
         outcome
     }
@@ -101,20 +142,36 @@ impl Machine {
         EntryTime { term: cx.term, stamp: self.now(), wall: cx.wall }
     }
 
-    pub(super) fn job_page(&self, prefix: &str, after: Option<&str>, viewer: &dyn Viewer, limit: usize) -> Answer {
-        let from = match after.filter(|after| *after >= prefix) {
-            Some(after) => Bound::Excluded(Name::bound(after)),
-            None => Bound::Included(Name::bound(prefix)),
-        };
-        let jobs = self.jobs.range(from).take_while(|job| job.name.as_str().starts_with(prefix));
-        let seen = jobs.filter(|job| job_key(&job.name).is_some_and(|key| viewer.sees_key(&key)));
-        Answer::Jobs(seen.take(limit.min(JOB_PAGE)).cloned().collect())
+    /// A page of the jobs, or of those that are unhealthy at a time.
+    pub(super) fn job_page(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        unhealthy_at: Option<WallMs>,
+        viewer: &dyn Viewer,
+        limit: usize,
+    ) -> Vec<JobRecord> {
+        let jobs = self.jobs.shown(first_name(prefix, after)).take_while(|job| job.name.as_str().starts_with(prefix));
+        let wanted = jobs.filter(|job| unhealthy_at.is_none_or(|now| job.is_unhealthy(now)));
+        let seen = wanted.filter(|job| job_key(&job.name).is_some_and(|key| viewer.sees_key(&key)));
+        seen.take(limit.min(JOB_PAGE)).map(Cow::into_owned).collect()
+    }
+
+    pub(super) fn jobs_to_save(&self, after: Option<&str>) -> Vec<JobRecord> {
+        self.jobs.saved(first_name("", after)).take(JOB_PAGE).map(Cow::into_owned).collect()
+    }
+}
+
+fn first_name(prefix: &str, after: Option<&str>) -> Bound<Name> {
+    match after.filter(|after| *after >= prefix) {
+        Some(after) => Bound::Excluded(Name::bound(after)),
+        None => Bound::Included(Name::bound(prefix)),
     }
 }
 
 /// The jobs of a shard, in the order of their names.
-pub fn job_records(machine: &Machine) -> impl Iterator<Item = &JobRecord> {
-    machine.jobs.range(Bound::Unbounded)
+pub fn job_records(machine: &Machine) -> impl Iterator<Item = Cow<'_, JobRecord>> {
+    machine.jobs.shown(Bound::Unbounded)
 }
 
 /// Adds the jobs of a backup to a shard that is built from it.

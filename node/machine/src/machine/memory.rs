@@ -63,7 +63,9 @@ pub fn added_memory(command: &Command) -> usize {
         Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } => lock(&ask.key, ask.mode, &ask.metadata),
         Command::Reserve(ask) => ask.members.iter().map(|member| lock(&member.key, member.mode, &ask.metadata)).sum(),
         Command::OpenSession { holder, .. } => heap::session(holder),
-        Command::StartRun(ask) => heap::JOB + heap::name(&ask.key.name),
+        Command::StartRun(StartRun { key, .. })
+        | Command::StartRunV2(StartRun { key, .. })
+        | Command::ClaimJob(ClaimJob { key, .. }) => heap::JOB + heap::name(&key.name),
         Command::Register(ask) => heap::instance(&ask.key.name, &ask.instance, &ask.spec),
         other => heap::CONFIG_PATH + heap::allocation(other.size()),
     }
@@ -154,7 +156,7 @@ impl MemoryUsers {
             let bytes = heap::instance(service, id, &instance.spec);
             self.count(client(instance.session), Some((Kind::Service, service)), scale * bytes);
         }
-        for (job, scale) in sample(jobs.range(Unbounded), jobs.len()) {
+        for (job, scale) in sample(jobs.shown(Unbounded), jobs.len()) {
             self.count(None, Some((Kind::Lock, &job.name)), scale * jobs.heap_bytes / jobs.len());
         }
         for (name, _) in hooks.revised() {

@@ -36,8 +36,10 @@ use crate::{
     sessions::home::HomeSessions,
 };
 
+/// The version of a state with the claims of jobs, which follow the [`Jobs`].
+const VERSION: u16 = 9;
 /// The version of a state with [`Jobs`], which follow the [`Owners`].
-const VERSION: u16 = 8;
+const WITH_JOBS: u16 = 8;
 /// The version of a state with [`Owners`], which follow the [`Times`].
 const OWNED: u16 = 7;
 /// The version of a state without owners. Only a cluster whose nodes all read owners makes any.
@@ -131,7 +133,8 @@ impl Machine {
         let restored: Restored = steps.decode()?;
         let times = (version > OLDEST).then(|| steps.decode::<Times<String>>()).transpose()?;
         let owners = if version >= OWNED { steps.decode()? } else { Owners::default() };
-        let mut jobs = if version == VERSION { steps.decode()? } else { Jobs::default() };
+        let mut jobs = if version >= WITH_JOBS { steps.decode()? } else { Jobs::default() };
+        ensure(version < VERSION || jobs.restore_claims(steps.decode()?), "the claims of jobs")?;
         if steps.left > 0 {
             return Err(RestoreError::Trailing(steps.left));
         }
@@ -160,7 +163,7 @@ impl Machine {
         manager.trails = trails.restore(ended, &manager.counters).map_err(RestoreError::Broken)?;
         ensure(total >= manager.grants.len() as u64, "fewer grants were given than are held")?;
         let is_attached = |session| manager.attached.find(&session).is_some();
-        ensure(version < VERSION || jobs.restore(manager.counters.now, is_attached), "the jobs")?;
+        ensure(version < WITH_JOBS || jobs.restore(manager.counters.now, is_attached), "the jobs")?;
         let mut machine = Machine { locks, manager, home, configs, services, hooks, txns, jobs };
         let is_open = |session: &SessionId| machine.session_ttl(*session).is_some();
         ensure(machine.jobs.abandoned.iter().all(is_open), "the abandoned sessions")?;

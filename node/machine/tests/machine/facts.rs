@@ -196,6 +196,11 @@ fn commands() -> Vec<Command> {
         Command::StartRun(StartRun { key: key(), lock_id: lock_id(), at_least: hour }),
         Command::FinishRun(FinishRun { key: key(), lock_id: lock_id(), outcome: RunOutcome::Failed, detail: text() }),
         Command::MarkAbandoned { session },
+        Command::ClaimJob(ClaimJob { key: key(), session, at_least: hour }),
+        Command::GiveBackJob(GiveBackJob { key: key(), session, lock: JobLock::Held(Some(lock_id())), detail: text() }),
+        Command::ConfirmRun { key: key(), lock_id: lock_id() },
+        Command::StartRunV2(StartRun { key: key(), lock_id: lock_id(), at_least: hour }),
+        Command::FinishRunV2(FinishRun { key: key(), lock_id: lock_id(), outcome: RunOutcome::Lost, detail: text() }),
     ]
 }
 
@@ -232,6 +237,7 @@ fn queries() -> Vec<Query> {
         Query::Trail { key: key(), limit },
         Query::Jobs { prefix: text(), after: after(), limit },
         Query::JobsToSave { after: after() },
+        Query::JobsV2 { prefix: text(), after: after(), limit, unhealthy_at: Some(WallMs(u64::MAX)) },
     ]
 }
 

@@ -1,5 +1,7 @@
 //! The records of scheduled jobs (invariants 19 and 20).
 
+mod claims;
+
 use proptest::prelude::*;
 use wardlock_machine::internal::*;
 
@@ -92,7 +94,7 @@ impl Shard {
     }
 
     fn record(&self) -> JobRecord {
-        job_records(&self.machine).next().unwrap().clone()
+        job_records(&self.machine).next().unwrap().into_owned()
     }
 }
 
@@ -173,7 +175,7 @@ fn a_reset_ends_a_record_and_a_lock_delay() {
 }
 
 #[test]
-fn only_jobs_that_are_due_are_forgotten() {
+fn below_version_7_jobs_that_are_due_are_forgotten() {
     let mut shard = Shard::new();
     let session = shard.session();
     let start = |shard: &mut Shard, job: &str, at_least| {

@@ -62,6 +62,13 @@ fn commands(kind: &str, n: u64, metadata: &Metadata) -> Vec<Command> {
         }
         "sessions" => vec![Command::OpenSession { session: session(n), holder: client(metadata) }],
         "attachments" => vec![Command::AdmitSession { session: session(n), holder: client(metadata) }],
+        "jobs" => {
+            vec![Command::ClaimJob(ClaimJob {
+                key: job_key(&own).unwrap(),
+                session: session(0),
+                at_least: Millis(1_000),
+            })]
+        }
         "values" => vec![put],
         "deleted" => vec![put, configure(1, Change::Delete)],
         "instances" => vec![Command::Register(Register {
@@ -92,7 +99,8 @@ fn the_estimate_follows_the_allocations() {
     let mut ratios = Vec::new();
     for (entries, bytes) in [(0, 0), (1, 1), (32, 1), (1, 3_800)] {
         let metadata = Metadata::from_iter((0..entries).map(|n| (n.to_string(), "m".repeat(bytes))));
-        for kind in "locks waiters ended elections trees sessions attachments values deleted instances".split(' ') {
+        for kind in "locks waiters ended elections trees sessions attachments values deleted instances jobs".split(' ')
+        {
             let mut machine = shard();
             let real = allocation_counter::measure(|| fill(&mut machine, kind, &metadata)).bytes_current;
             assert_eq!(memory_bytes(&Machine::restore(&machine.snapshot()).unwrap()), memory_bytes(&machine), "{kind}");

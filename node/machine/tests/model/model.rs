@@ -211,7 +211,14 @@ impl Model {
             | Command::CheckTxnStatus(_)
             | Command::FinishTxn(_)
             | Command::AckTxn(_) => panic!("the test `txns` has the model of transactions"),
-            Command::StartRun(_) | Command::FinishRun(_) | Command::MarkAbandoned { .. } => {
+            Command::ClaimJob(_)
+            | Command::GiveBackJob(_)
+            | Command::ConfirmRun { .. }
+            | Command::StartRun(_)
+            | Command::StartRunV2(_)
+            | Command::FinishRun(_)
+            | Command::FinishRunV2(_)
+            | Command::MarkAbandoned { .. } => {
                 unreachable!("`machine::jobs` has the model of jobs")
             }
         }

@@ -118,6 +118,7 @@ impl Model {
             | Query::Tree { .. }
             | Query::Trail { .. }
             | Query::Jobs { .. }
+            | Query::JobsV2 { .. }
             | Query::JobsToSave { .. }
             | Query::TxnEnded { .. } => {
                 panic!("these are compared by themselves")

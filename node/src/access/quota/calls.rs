@@ -30,7 +30,8 @@ pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl 
             Query::List { prefix, .. }
             | Query::Configs { prefix, .. }
             | Query::Services { prefix, .. }
-            | Query::Jobs { prefix, .. },
+            | Query::Jobs { prefix, .. }
+            | Query::JobsV2 { prefix, .. },
             _,
         ) => of_all(Some(prefix)),
         (Query::Events { patterns, .. }, _) => {

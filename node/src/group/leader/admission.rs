@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, time::Duration};
 use wardlock_link::Replier;
 use wardlock_machine::{
     Attachment, Limit, Machine, Millis, Register, Reserve, SessionId, Viewer, WallMs,
-    internal::{Acquire, Answer, Command, Outcome, Query, StartRun},
+    internal::{Acquire, Answer, ClaimJob, Command, Outcome, Query, StartRun},
     limits,
 };
 use wardlock_placement::Level;
 use wardlock_wire::{
     LeaderAnswer, LeaderQuery, ShardLoad, Tight,
-    internal::{Op, Refusal, Response},
+    internal::{Op, Refusal, Response, latest_form},
 };
 
 use super::{
@@ -94,11 +94,15 @@ impl Leader {
                 command @ Command::Acquire(Acquire { session, .. })
                 | command @ Command::ReplaceHolder { by: Acquire { session, .. }, .. }
                 | command @ Command::NumberWaiter { session, .. }
+                | command @ Command::ClaimJob(ClaimJob { session, .. })
                 | command @ Command::Register(Register { session, .. })
                 | command @ Command::Reserve(Reserve { session, .. }),
             ) => self.queue_when_attached(machine, session, command, reply, until),
             Op::Write(command @ Command::StartRun(StartRun { lock_id, .. })) => {
-                self.queue_when_attached(machine, lock_id.session, command, reply, until);
+                self.queue_when_attached(machine, lock_id.session, latest_form(command, self.level), reply, until);
+            }
+            Op::Write(command @ Command::FinishRun(_)) => {
+                self.queue_for_client(latest_form(command, self.level), reply)
             }
             Op::Write(command @ Command::Convert(_)) => self.queue_for_client(command, reply),
             Op::Write(command @ Command::DropSession { session, .. }) => {

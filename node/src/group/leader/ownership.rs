@@ -77,6 +77,7 @@ impl Leader {
             | Command::Acquire(_)
             | Command::ReplaceHolder { .. }
             | Command::NumberWaiter { .. }
+            | Command::ClaimJob(_)
             | Command::StartRun(_)
             | Command::Reserve(_)
             | Command::Register(_) => check_session(caller, owner),

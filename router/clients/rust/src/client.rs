@@ -17,6 +17,7 @@ use crate::{
     BootClock, Clock, Error, background,
     clock::{WallClock, system_time},
     closing::LoseOnDrop,
+    job::run::CONCURRENT_STARTS,
     lock_set::SingleFlight,
     pool::Pool,
     routing::{
@@ -58,6 +59,7 @@ pub(crate) struct Inner {
     pub(crate) feeds: Feeds,
     pub(crate) keyed_sets: SingleFlight,
     pub(crate) txn_budget: Arc<Semaphore>,
+    pub(crate) job_starts: Arc<Semaphore>,
     /// Stops the tasks when the last handle is dropped.
     _stop: DropGuard,
     stop: CancellationToken,
@@ -117,6 +119,7 @@ impl Client {
                 feeds: Feeds::default(),
                 keyed_sets: SingleFlight::default(),
                 txn_budget: Arc::new(Semaphore::new(CONCURRENT_KIB)),
+                job_starts: Arc::new(Semaphore::new(CONCURRENT_STARTS)),
                 _stop: stop.clone().drop_guard(),
                 stop,
                 root: None,
@@ -195,6 +198,7 @@ impl Client {
                 feeds: Feeds::default(),
                 keyed_sets: SingleFlight::default(),
                 txn_budget: Arc::clone(&self.inner.txn_budget),
+                job_starts: Arc::clone(&self.inner.job_starts),
                 _stop: stop.clone().drop_guard(),
                 stop,
                 root: Some(self.inner.root.as_ref().unwrap_or(self).clone()),

@@ -128,7 +128,10 @@ pub mod internal {
             source::{ElectionSource, EventSource},
         },
         error::text::{blocked_text, limit_text},
-        job::{Run, Start, lacks_jobs, record_run, start_by_lock_delay, start_run},
+        job::{
+            earlier::{has_claims, lacks_jobs, not_started, read_jobs, record_run, start_by_lock_delay},
+            run::{GAVE_UP, Run, Start, held_detail, start_job},
+        },
         routing::{measure::mark_as_gateway, retry_budget::failing_fast, witness::set_witnesses},
         services::{lasting::open_registration, watch::current_endpoints},
         session::home::{session_for, session_id_for},

@@ -201,7 +201,11 @@ impl<'a> Lock<'a> {
         }
     }
 
-    async fn acquire_in(mut self, session: &Session, claim: Option<&Arc<Claim>>) -> Result<Guard, LockError> {
+    pub(crate) async fn acquire_in(
+        mut self,
+        session: &Session,
+        claim: Option<&Arc<Claim>>,
+    ) -> Result<Guard, LockError> {
         let credentials = &session.client().router().credentials;
         if self.wait.is_zero() || !credentials.is_renewable() {
             return self.request(session, claim).await;

@@ -99,6 +99,7 @@ impl<'a> Shards<'a> {
             | Query::Configs { .. }
             | Query::Services { .. }
             | Query::Jobs { .. }
+            | Query::JobsV2 { .. }
             | Query::Hooks { .. } => Either::Right(self.read_page(query, timeout)),
             Query::Fence { ref checks } if checks.is_empty() => {
                 Either::Right(ready(Ok(Answer::Fence(Vec::new()))).boxed())

@@ -69,13 +69,13 @@ impl Election<'_> {
     }
 }
 
-pub(crate) async fn run<T>(guard: Guard, work: impl AsyncFnOnce(&Guard) -> T) -> Result<T, LockError> {
+async fn run<T>(guard: Guard, work: impl AsyncFnOnce(&Guard) -> T) -> Result<T, LockError> {
     let result = while_held(&guard, async { work(&guard).await }).await?;
     unless_lost(guard.release().await).map(|()| result)
 }
 
 /// Polls `work` only while the guard is held, and keeps a closed session from ending until `work` is dropped.
-async fn while_held<T>(guard: &Guard, work: impl Future<Output = T>) -> Result<T, LockError> {
+pub(crate) async fn while_held<T>(guard: &Guard, work: impl Future<Output = T>) -> Result<T, LockError> {
     let _working = guard.session().begin_work();
     let (mut lost, mut work) = (pin!(guard.lost()), pin!(work));
     // After a pause of the process, the clock knows of a loss before the timers do.
@@ -87,7 +87,7 @@ async fn while_held<T>(guard: &Guard, work: impl Future<Output = T>) -> Result<T
 }
 
 /// A release without an answer goes on in the background, and takes nothing from the work.
-fn unless_lost(released: Result<(), LockError>) -> Result<(), LockError> {
+pub(crate) fn unless_lost(released: Result<(), LockError>) -> Result<(), LockError> {
     if matches!(released, Err(LockError::Call(_))) { Ok(()) } else { released }
 }
 

@@ -1,12 +1,22 @@
 //! Scheduled jobs: the record of each one's last run, and the commands that start and finish a run.
 //!
-//! A host acquires the lock `NAME`, which keeps runs from overlapping, and then asks the job's record whether a run is
-//! due. The record has the key of the lock `NAME:once`, which selects its shard and its access rules. Clients up to
-//! 0.4.0 acquire that lock in place of [`StartRun`], so one shard decides for both.
+//! The lock `NAME` keeps runs from overlapping, and the job's record decides whether a run is due. The record has the key
+//! of the lock `NAME:once`, which selects its shard and its access rules. Clients up to 0.4.0 acquire that lock in place
+//! of [`StartRun`], so one shard decides for both.
+//!
+//! | A host sends | Its rivals then | If the host dies next |
+//! |---|---|---|
+//! | [`ClaimJob`], and acquires the lock | wait | a rival runs the job |
+//! | [`StartRun`] | wait, because the host may still [give the job back](GiveBackJob) | the run is lost |
+//! | [`Command::ConfirmRun`], as its function begins | skip the job | the run is lost |
+//! | [`FinishRun`], and releases the lock | skip the job | |
+//!
+//! Only the lock and [`StartRun`] keep a job from running twice. A claim makes sure that every holder of the lock has a
+//! record, and that no rival takes a held lock for a run. Clients of 0.5.0 send no claim and no confirmation.
 
 use serde::{Deserialize, Serialize};
 
-use super::Acquire;
+use super::{Acquire, Command};
 use crate::{fields, ids::*, limits};
 
 const SUFFIX: &str = ":once";
@@ -15,8 +25,15 @@ const SUFFIX: &str = ":once";
 pub const JOB_NAME_BYTES: usize = limits::NAME_BYTES - SUFFIX.len();
 /// Maximum number of jobs in one answer, so that it fits its frame.
 pub const JOB_PAGE: usize = 500;
-/// From this number of records on, a shard forgets the job that has been due the longest for each new one.
+/// From this number of records on, a new job replaces retired ones. Below cluster version 7, every job that is due
+/// counts as retired.
 pub const JOBS_KEPT: usize = 4_096;
+/// A job that has been due for this long is retired. The time is longer than a month, because a job's minimum can be
+/// much shorter than its period.
+pub const JOB_RETIRES_AFTER: Millis = Millis(35 * 86_400_000);
+/// From this number of jobs that have run only once, a new job replaces overdue ones among them. That bounds the memory
+/// of a program that gives every run a name of its own.
+pub const SINGLE_RUNS_KEPT: usize = 32_768;
 /// Maximum number of records in one shard. A job that is not due yet is never forgotten.
 pub const JOBS: usize = 100_000;
 
@@ -31,6 +48,14 @@ pub fn job_name(key: &Key) -> Option<Name> {
     Name::new(name).ok()
 }
 
+impl Command {
+    /// Whether it is one of the commands that a host sends to run a job.
+    pub fn is_for_job(&self) -> bool {
+        use Command::{ClaimJob, ConfirmRun, FinishRun, GiveBackJob, StartRun};
+        matches!(self, ClaimJob(_) | GiveBackJob(_) | StartRun(_) | ConfirmRun { .. } | FinishRun(_))
+    }
+}
+
 impl Acquire {
     /// The job that a client up to 0.4.0 starts with this request. Such a client asks for a lease that expires at once,
     /// and for its minimum as the lock-delay.
@@ -38,6 +63,56 @@ impl Acquire {
         let is_start = self.lock_delay > Millis(0) && self.lease == Some(limits::LEASE_MIN) && self.wait == Millis(0);
         is_start.then(|| job_name(&self.key))?
     }
+}
+
+/// Takes a job that is due and writes its record, before the caller acquires the job's lock.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClaimJob {
+    /// The [key of the record](job_key).
+    pub key: Key,
+    /// The session that will hold the lock. It identifies the claim, which ends with it.
+    pub session: SessionId,
+    /// The minimum time since the start of the last run.
+    pub at_least: Millis,
+}
+
+impl ClaimJob {
+    /// Whether every field is within its bounds.
+    pub fn is_within_bounds(&self) -> bool {
+        job_name(&self.key).is_some() && fields::lease(Some(self.at_least))
+    }
+}
+
+/// Ends a claim, or a run that is not confirmed, because the caller has not begun the job. The job stays due.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct GiveBackJob {
+    /// The [key of the record](job_key).
+    pub key: Key,
+    /// The session of the claim.
+    pub session: SessionId,
+    /// How far the caller has come.
+    pub lock: JobLock,
+    /// The reason, for people.
+    pub detail: String,
+}
+
+impl GiveBackJob {
+    /// Whether every field is within its bounds.
+    pub fn is_within_bounds(&self) -> bool {
+        let is_own = !matches!(self.lock, JobLock::Granted(lock_id) if lock_id.session != self.session);
+        job_name(&self.key).is_some() && is_own && fields::label(&self.detail)
+    }
+}
+
+/// The state of a job's lock, as a caller that gives the job back has found it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobLock {
+    /// The caller's acquire has failed, or is cancelled.
+    Unknown,
+    /// Another grant, or a lock delay, is in the way.
+    Held(Option<LockId>),
+    /// The caller has this grant, and may have sent [`StartRun`] with it.
+    Granted(LockId),
 }
 
 /// Starts a run of a job, if one is due.
@@ -92,11 +167,18 @@ pub enum RunOutcome {
     Lost,
     /// Its client does not report outcomes.
     Unknown,
+    /// A host has claimed the job, and has not started the run yet. No record stores this outcome or the next, and only
+    /// [`Query::JobsV2`](crate::internal::Query::JobsV2) shows them.
+    Starting,
+    /// A host has claimed the job, but its function never began. The job is still due.
+    NotStarted,
 }
 
 impl RunOutcome {
-    /// The outcomes that a client can report.
+    /// The outcomes of a run that has begun.
     pub const ENDS: [RunOutcome; 4] = [Self::Succeeded, Self::Failed, Self::TimedOut, Self::Lost];
+    /// The outcomes that a client can report.
+    pub const REPORTS: [RunOutcome; 5] = [Self::Succeeded, Self::Failed, Self::TimedOut, Self::Lost, Self::NotStarted];
 
     /// The name in the API.
     pub fn name(self) -> &'static str {
@@ -107,6 +189,17 @@ impl RunOutcome {
             RunOutcome::TimedOut => "timed-out",
             RunOutcome::Lost => "lost",
             RunOutcome::Unknown => "unknown",
+            RunOutcome::Starting => "starting",
+            RunOutcome::NotStarted => "not-started",
+        }
+    }
+
+    /// The nearest outcome that release 0.5.0 can decode.
+    pub fn earlier_form(self) -> RunOutcome {
+        match self {
+            RunOutcome::Starting => RunOutcome::Running,
+            RunOutcome::NotStarted => RunOutcome::Lost,
+            other => other,
         }
     }
 }
@@ -132,19 +225,41 @@ pub struct JobRecord {
     pub created: WallMs,
     /// The end of the last run that succeeded.
     pub succeeded: Option<WallMs>,
-    /// The number of runs since then that have failed, timed out or were lost.
+    /// The number of runs since then that have failed, timed out or were lost. One that is not started counts, too.
     pub failures: u32,
     /// The last caller that was skipped since the last run began.
     pub skipped: Option<Skip>,
 }
 
 impl JobRecord {
-    /// Whether every field is within its bounds.
+    /// The time at which a run is due by the last minimum.
+    pub fn due(&self) -> WallMs {
+        let is_attempt = matches!(self.outcome, RunOutcome::Starting | RunOutcome::NotStarted);
+        if is_attempt { self.started } else { self.started.after(self.at_least) }
+    }
+
+    /// Whether a run has gone wrong since the last success.
+    pub fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Whether the job has been due for as long as its minimum, and so has missed a period.
+    pub fn is_overdue(&self, now: WallMs) -> bool {
+        now > self.due().after(self.at_least)
+    }
+
+    /// Whether the job is failing or overdue.
+    pub fn is_unhealthy(&self, now: WallMs) -> bool {
+        self.is_failing() || self.is_overdue(now)
+    }
+
+    /// Whether a shard or a backup may store the record.
     pub fn is_within_bounds(&self) -> bool {
         let skipped = self.skipped.as_ref().map_or("", |skip| &skip.host);
         (1..=JOB_NAME_BYTES).contains(&self.name.as_str().len())
             && [&self.host, &self.detail, skipped].into_iter().all(fields::label)
             && self.at_least <= limits::LEASE_MAX
+            && self.outcome == self.outcome.earlier_form()
     }
 }
 

@@ -173,8 +173,10 @@ pub enum Outcome {
         /// The job. Without one, a client of an earlier release has left a lock-delay in its place.
         job: Option<Box<JobRecord>>,
     },
-    /// The shard has [`JOBS`](super::jobs::JOBS) records, and none of these jobs is due; nothing changed.
+    /// The shard has [`JOBS`](super::jobs::JOBS) records, and can forget none of them; nothing changed.
     TooManyJobs,
+    /// The job is due, and another host may be about to run it. The caller claims it again after a pause.
+    JobStarting,
 }
 
 impl Outcome {

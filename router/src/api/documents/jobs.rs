@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use wardlock_protocol::{
-    Name,
+    Name, WallMs,
     internal::{JobRecord, Skip},
 };
 
@@ -22,7 +22,7 @@ pub(crate) struct JobDoc<'a> {
     started_at: Rfc3339,
     #[cfg_attr(test, schema(required))]
     ended_at: Option<Rfc3339>,
-    /// `running`, an outcome that a client has reported, or `unknown` after a run by a client up to 0.4.0.
+    /// `starting`, `running`, an outcome that a client has reported, or `unknown` after a run by a client up to 0.4.0.
     outcome: &'static str,
     #[cfg_attr(test, schema(required))]
     detail: Option<&'a str>,
@@ -31,8 +31,12 @@ pub(crate) struct JobDoc<'a> {
     due_at: Rfc3339,
     #[cfg_attr(test, schema(required))]
     last_success_at: Option<Rfc3339>,
-    /// The number of runs since then that have failed, timed out or were lost.
+    /// The number of runs since then that have failed, timed out or were lost. One that is `not-started` counts, too.
     failures: u32,
+    /// Whether `failures` is above zero.
+    failing: bool,
+    /// Whether `dueAt` is more than `atLeast` ago.
+    overdue: bool,
     #[cfg_attr(test, schema(required))]
     last_skip: Option<SkipDoc<'a>>,
 }
@@ -46,8 +50,8 @@ struct SkipDoc<'a> {
     until: Rfc3339,
 }
 
-impl<'a> From<&'a JobRecord> for JobDoc<'a> {
-    fn from(job: &'a JobRecord) -> JobDoc<'a> {
+impl<'a> JobDoc<'a> {
+    pub(crate) fn new(job: &'a JobRecord, now: WallMs) -> JobDoc<'a> {
         let skip = |Skip { host, at, until }: &'a Skip| SkipDoc { host, at: Rfc3339(*at), until: Rfc3339(*until) };
         JobDoc {
             job_name: &job.name,
@@ -57,9 +61,11 @@ impl<'a> From<&'a JobRecord> for JobDoc<'a> {
             outcome: job.outcome.name(),
             detail: Some(job.detail.as_str()).filter(|detail| !detail.is_empty()),
             at_least: Seconds(job.at_least),
-            due_at: Rfc3339(job.started.after(job.at_least)),
+            due_at: Rfc3339(job.due()),
             last_success_at: job.succeeded.map(Rfc3339),
             failures: job.failures,
+            failing: job.is_failing(),
+            overdue: job.is_overdue(now),
             last_skip: job.skipped.as_ref().map(skip),
         }
     }

@@ -228,11 +228,14 @@ impl Request<&str> {
 
     /// Whether the call keeps a session alive or frees something. Refusing it would only make an overload worse.
     pub(super) fn is_urgent(&self) -> bool {
-        use Route::{Acquire, AcquireSet, CloseSession, Convert, Elect, KeepAlive, Release, ReleaseSet, Resign};
+        use Route::{
+            Acquire, AcquireJob, AcquireSet, CloseSession, ConfirmRun, Convert, Elect, FinishRun, KeepAlive, Release,
+            ReleaseSet, Resign,
+        };
         match self.route {
-            KeepAlive(_) | CloseSession(_) | Release(_) | ReleaseSet | Resign(_) => true,
+            KeepAlive(_) | CloseSession(_) | Release(_) | ReleaseSet | Resign(_) | ConfirmRun(_) | FinishRun(_) => true,
             // The search saves nearly every acquire a second parse.
-            Acquire(_) | AcquireSet | Convert(_) | Elect(_) => {
+            Acquire(_) | AcquireJob(_) | AcquireSet | Convert(_) | Elect(_) => {
                 self.input.body.contains("true")
                     && Object::json(self.input.body.as_bytes())
                         .is_ok_and(|mut body| take_json(&mut body, "cancel") == Some("true"))

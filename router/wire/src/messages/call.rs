@@ -377,6 +377,8 @@ pub fn is_urgent(op: &Op) -> bool {
             | Command::Break { .. }
             | Command::BreakGrant { .. }
             | Command::FinishRun(_)
+            | Command::ConfirmRun { .. }
+            | Command::GiveBackJob(_)
             | Command::Deregister { .. }
             | Command::DecideTxn(_),
         ) => true,

@@ -98,6 +98,11 @@ pub fn log_level(command: &Command) -> Level {
         Command::AdmitAtHome { .. } | Command::StartRun(_) | Command::FinishRun(_) | Command::MarkAbandoned { .. } => {
             Level::EXTENSIBLE
         }
+        Command::ClaimJob(_)
+        | Command::GiveBackJob(_)
+        | Command::ConfirmRun { .. }
+        | Command::StartRunV2(_)
+        | Command::FinishRunV2(_) => Level::PREFERENCE,
         // Their earlier forms use up the lease.
         Command::Acquire(ask) | Command::ReplaceHolder { by: ask, .. } if ask.lease.is_some() => Level::EXTENSIBLE,
         Command::Acquire(_)
@@ -149,6 +154,16 @@ pub fn log_level(command: &Command) -> Level {
     }
 }
 
+/// The form in which a leader logs a client's command, so that clients of every release get its latest effect.
+#[allow(clippy::wildcard_enum_match_arm, reason = "nearly every command has one form")]
+pub fn latest_form(command: Command, cluster: Level) -> Command {
+    match command {
+        Command::StartRun(ask) if cluster >= Level::PREFERENCE => Command::StartRunV2(ask),
+        Command::FinishRun(report) if cluster >= Level::PREFERENCE => Command::FinishRunV2(report),
+        other => other,
+    }
+}
+
 fn query_level(query: &Query) -> Level {
     match query {
         Query::Object { .. }
@@ -172,6 +187,7 @@ fn query_level(query: &Query) -> Level {
         | Query::TxnEnded { .. }
         | Query::Trail { .. } => Level::FIRST,
         Query::Jobs { .. } | Query::JobsToSave { .. } => Level::EXTENSIBLE,
+        Query::JobsV2 { .. } => Level::PREFERENCE,
     }
 }
 

@@ -4,8 +4,8 @@ use std::{ffi::OsString, process::ExitCode, time::Duration};
 
 use clap::Args;
 use wardlock_client::{
-    Guard, LockError,
-    internal::{Run as JobRun, Start, start_run},
+    Guard, Lock, LockError,
+    internal::{Run as JobRun, Start, start_job},
 };
 use wardlock_machine::{Blocked, Key, Name, internal::RunOutcome};
 
@@ -109,18 +109,18 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let mut signals = Signals::to_forward()?;
     let (client, session) = hold::connect(server, &args.name, args.ttl, args.reason.as_deref(), &mut signals).await?;
     let (name, key) = (args.name.as_str(), Key::lock(args.name.clone()));
-    let wait = if args.at_least.is_some() { Duration::ZERO } else { args.wait.length() };
     let grace = Supervisor::new(args.ttl).margin();
     let guarded = GuardedCommand { key: key.clone(), called: "lock", ttl: args.ttl, grace };
     let (done, released) = match names {
         None => {
             let lock = args.mode.on(session.lock(name));
-            let acquire = hold::requeue(wait, |wait| lock.clone().wait(wait).acquire(), |error| error);
-            let start = async { start(&args, hold::queue(&client, &[key], acquire).await).await };
-            let Some((guard, run)) = hold::acquire(&session, &mut signals, start).await? else {
+            let keys = [key];
+            let start = hold::queue(&client, &keys, start(&args, lock));
+            let Some((guard, mut run)) = hold::acquire(&session, &mut signals, start).await? else {
                 hold::leave(session, &mut signals).await;
                 return Ok(ExitCode::SUCCESS);
             };
+            run.iter_mut().for_each(JobRun::begin);
             let done = guarded.run_at_most(&args.command, &[&guard], args.at_most, &mut signals).await;
             let release = async {
                 if let Some(run) = run {
@@ -135,7 +135,8 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
             let keys: Vec<Key> = names.iter().cloned().map(Key::lock).collect();
             let locks = session.locks([""; 0]);
             let locks = names.iter().fold(locks, |locks, name| locks.with(name.as_str(), args.mode.mode()));
-            let acquire = hold::requeue(wait, |wait| locks.clone().wait(wait).acquire(), |error| &error.why);
+            let acquire =
+                hold::requeue(args.wait.length(), |wait| locks.clone().wait(wait).acquire(), |error| &error.why);
             let not_acquired = |error| refusals::set_not_acquired(&keys, error);
             let acquire = async { hold::queue(&client, &keys, acquire).await.map_err(not_acquired) };
             let guards = hold::acquire(&session, &mut signals, acquire).await?;
@@ -155,16 +156,19 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     }))
 }
 
-/// Starts the run of a scheduled job, if the command is one. Returns `None` for a quiet skip.
-async fn start(args: &Run, acquired: Result<Guard, LockError>) -> Result<Option<(Guard, Option<JobRun>)>, Failure> {
+/// Acquires the lock, and starts a run if the command is a scheduled job. Returns `None` for a quiet skip.
+async fn start(args: &Run, lock: Lock<'_>) -> Result<Option<(Guard, Option<JobRun>)>, Failure> {
     let not_acquired = |error| refusals::not_acquired(&refusals::subject(&Key::lock(args.name.clone())), error);
-    let guard = match acquired {
-        Err(LockError::Held(blocked)) if args.hides(&blocked) => return Ok(None),
-        acquired => acquired.map_err(not_acquired)?,
+    let Some(at_least) = args.at_least else {
+        let acquire = hold::requeue(args.wait.length(), |wait| lock.clone().wait(wait).acquire(), |error| error);
+        return Ok(Some((acquire.await.map_err(not_acquired)?, None)));
     };
-    let Some(at_least) = args.at_least else { return Ok(Some((guard, None))) };
-    match start_run(&guard, at_least).await.map_err(not_acquired)? {
-        Start::Started(run) => Ok(Some((guard, Some(run)))),
+    let start = match start_job(lock, at_least).await {
+        Err(LockError::Held(blocked)) if args.hides(&blocked) => return Ok(None),
+        start => start.map_err(not_acquired)?,
+    };
+    match start {
+        Start::Started(started) => Ok(Some((started.1, Some(started.0)))),
         Start::Skipped(..) if args.skip_quietly => Ok(None),
         Start::Skipped(until, job) => {
             Err(Failure::new(Code::NotAcquired, job::skipped(&args.name, until, job.as_deref())))

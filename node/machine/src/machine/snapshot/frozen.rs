@@ -7,7 +7,7 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use wardlock_protocol::*;
 
-use super::{OLDEST, OWNED, OWNERLESS, Times, VERSION};
+use super::{OLDEST, OWNED, OWNERLESS, Times, VERSION, WITH_JOBS};
 use crate::{
     collections::{shared_map::SharedMap, table::Entries},
     config::{txns::Txns, values::Configs},
@@ -123,7 +123,9 @@ impl Frozen {
         let mut out = Pieces { buffer: Vec::new(), sink };
         let owners = Owners::of(&home, &attached, &hooks);
         let jobless = if owners == Owners::default() { ownerless } else { OWNED };
-        let version = if jobs.is_empty() { jobless } else { VERSION };
+        let claims = jobs.claims();
+        let claimless = if jobs.is_empty() { jobless } else { WITH_JOBS };
+        let version = if claims.is_empty() { claimless } else { VERSION };
         out.put((version, counters));
         let renewed = out.put_locks(locks);
         out.put((pending, attached.sorted()));
@@ -143,8 +145,11 @@ impl Frozen {
         if version >= OWNED {
             out.put(owners);
         }
+        if version >= WITH_JOBS {
+            out.put(&jobs);
+        }
         if version == VERSION {
-            out.put(jobs);
+            out.put(claims);
         }
         out.flush();
     }

@@ -109,7 +109,7 @@ pub(crate) fn list_locks(op: Operation) -> Operation {
         .answers::<Locks>(200, "A page.", json!({"locks": [lock()], "next": null, "token": WATCH_TOKEN}))
 }
 
-fn granted() -> Value {
+pub(crate) fn granted() -> Value {
     json!({
         "success": true, "lockId": LOCK_ID, "expiresAt": "2025-12-15T10:00:30.000Z", "fencingToken": 1042,
         "queuePosition": 0, "waitedMs": 0, "sessionTtl": 10, "revision": 5,

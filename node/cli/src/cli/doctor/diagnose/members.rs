@@ -15,9 +15,10 @@ use crate::cli::{
 const SLOW: Duration = Duration::from_secs(120);
 
 /// Each cluster version, with the limitation that `doctor` reports below it.
-const FEATURES: [(Level, &str); 2] = [
+const FEATURES: [(Level, &str); 3] = [
     (Level::BUDGET, "while a node is down, it cannot drop history to free memory, nor take an etcd Put on a lock"),
     (Level::EXTENSIBLE, "it writes its log in the format of an earlier release"),
+    (Level::PREFERENCE, "a scheduled job can be lost if its host stops at the tick"),
 ];
 
 pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
