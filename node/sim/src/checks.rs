@@ -10,6 +10,7 @@ mod durable;
 mod early_end;
 mod expiry;
 mod fairness;
+mod jobs;
 mod leaders;
 mod leftovers;
 mod lock_delay;
@@ -124,6 +125,8 @@ pub fn all() -> Vec<Box<dyn Check>> {
         Box::<registry::Registry>::default(),
         Box::<stale::Stale>::default(),
         Box::<deadlocks::Deadlocks>::default(),
+        Box::<jobs::OneRun>::default(),
+        Box::<jobs::Recorded>::default(),
         Box::<bank_total::BankTotal>::default(),
         Box::<leftovers::Leftovers>::default(),
         Box::<documented::Documented>::default(),

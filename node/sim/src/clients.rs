@@ -8,6 +8,7 @@ pub mod diners;
 pub mod hasty;
 mod holder;
 pub mod instances;
+pub mod jobs;
 pub mod observers;
 pub mod paths;
 mod sets;

@@ -3,7 +3,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use wardlock_machine::{EndReason, Health, LockId, Mode, SessionId, Token};
+use wardlock_machine::{EndReason, Health, LockId, Mode, SessionId, Token, internal::RunOutcome};
 
 /// Asks a guard whether its holder may still believe in it.
 #[derive(Clone)]
@@ -344,6 +344,19 @@ pub enum Event {
         moved: i64,
         how: String,
     },
+    /// The function of a job begins, in a call that was made at `called`.
+    JobBegan {
+        client: u32,
+        name: String,
+        called: Duration,
+        at_least: Duration,
+    },
+    /// A read has found a job's lock held, and a later read has found this outcome in the job's record.
+    JobHeld {
+        name: String,
+        holder: LockId,
+        record: Option<RunOutcome>,
+    },
     /// A client of a gateway leads an election, or has a Redis or etcd key.
     Holds {
         client: u32,
@@ -433,6 +446,8 @@ impl Event {
             Event::NotBackedUp { .. } => "backups failed",
             Event::Transferred { how, .. } if how == "done" => "transfers",
             Event::Transferred { .. } => "transfers not made",
+            Event::JobBegan { .. } => "jobs run",
+            Event::JobHeld { .. } => "jobs seen held",
             Event::Holds { .. } => "keys and leaderships",
             Event::Settled { .. } => "acquires settled",
             Event::Inspected { .. } => "names inspected",

@@ -22,7 +22,7 @@ use wardlock_placement::NodeId;
 use crate::{
     access, bursts,
     checks::{FinalState, Verdict},
-    clients::{self, ClientContext, Phase, backups, diners, hasty, observers, stale, tellers, watchers},
+    clients::{self, ClientContext, Phase, backups, diners, hasty, jobs, observers, stale, tellers, watchers},
     cluster::{Cluster, Shape},
     event::Event,
     faults::{Injector, Kind, Mix},
@@ -155,6 +155,10 @@ async fn simulate(random: &mut StdRng, settings: &Settings) -> Record {
     let backup = watch::Sender::new(None);
     tokio::spawn(backups::save_on(ctx(801, random), backup.clone()));
     tokio::spawn(clients::comparisons::compare_on(ctx(901, random)));
+    for number in 911..=913 {
+        tokio::spawn(jobs::schedule(ctx(number, random)));
+    }
+    tokio::spawn(jobs::inspect(ctx(914, random)));
     let mut of_access = JoinSet::new();
     if settings.has_access {
         of_access.spawn(access::operate(
