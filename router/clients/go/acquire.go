@@ -14,7 +14,7 @@ const maxWait = 30 * 24 * time.Hour
 // errTooOld says that the cluster has forgotten a request, because its session has made so many later ones.
 const errTooOld Code = "request-too-old"
 
-// An acquisition is a request for a lock, a set or a leadership.
+// An acquisition is a request for a lock, a set, a leadership or a job.
 type acquisition struct {
 	keys        []key
 	path        string
@@ -114,6 +114,11 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 	}
 	var response granted
 	err := s.do(ctx, s.ctx, r, &response)
+	if body.AtLeast != 0 && lacksClaims(err) {
+		// The request keeps its number, because an earlier attempt may have reached a newer gateway.
+		r.Path, body.AtLeast = lockPath(a.keys[0].name)+"/acquire", 0
+		err = s.do(ctx, s.ctx, r, &response)
+	}
 	if err == nil && response.IsLeader != nil && !*response.IsLeader {
 		if err = newError(ErrHeld, nil, "%s has another leader", describe(a.keys)); a.waits {
 			err = newError(ErrWaitTimeout, nil, "%s still has another leader", describe(a.keys))
@@ -126,9 +131,9 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 	if e, ok := err.(*Error); ok && e.Code == ErrHeld {
 		claim.names[0].refusal.Store(&refusal{&a.body, r.firstSent, *e})
 	}
-	if code := codeOf(err); code == errTooOld || r.inDoubt && code != ErrHeld && code != ErrWaitTimeout {
+	if code := codeOf(err); code == errTooOld || r.inDoubt && !isRefusal(code) {
 		go func() {
-			s.withdraw(a.path, body, nil)
+			s.withdraw(r.Path, body, nil)
 			claim.free()
 		}()
 	} else {
@@ -139,6 +144,11 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 		return response, r.firstSent, waitEnded(ctx, a.keys) // it has not left the process
 	}
 	return response, r.firstSent, explainWait(ctx, a.waits && r.pending, a.keys, err)
+}
+
+// isRefusal reports whether the code proves that an acquisition neither waits nor has been granted.
+func isRefusal(code Code) bool {
+	return code == ErrHeld || code == ErrWaitTimeout || code == errSkipped || code == errStarting
 }
 
 // withdraw cancels a request that may be waiting or granted.

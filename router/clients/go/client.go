@@ -67,6 +67,7 @@ type Client struct {
 	link      *link
 	pool      *pool
 	instances instanceIDs
+	starts    semaphore       // the jobs between their claims and their work
 	ctx       context.Context // ends when Close is called
 	cancel    context.CancelCauseFunc
 	close     func() error
@@ -108,7 +109,7 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	}
 	c := &Client{settings: d, observer: observer, link: link, sessions: map[*Session]struct{}{}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.pool = newPool(c)
+	c.pool, c.starts = newPool(c), make(semaphore, maxStarts)
 	c.instances.ids = map[string]*instanceID{}
 	c.close = sync.OnceValue(c.shutDown)
 	if err := c.get(ctx, "/livez", nil); err != nil {

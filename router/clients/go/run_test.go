@@ -231,3 +231,20 @@ func TestARunAndASkipAreDifferentEvents(t *testing.T) {
 		t.Errorf("got %v and %v", first, second)
 	}
 }
+
+func TestWorkThatEndsDuringCloseIsRecordedByItsResult(t *testing.T) {
+	t.Parallel()
+	for want, result := range map[string]error{"succeeded": nil, "lost": context.Canceled} {
+		client, name := connect(t, wardlock.Dialer{}), t.Name()+"/"+want
+		ran, err := client.Once(ctx, name, time.Minute, func(context.Context, *wardlock.Lock) error {
+			client.Close()
+			return result
+		})
+		is(t, err, wardlock.ErrLost)
+		var job struct{ Outcome string }
+		is(t, connect(t, wardlock.Dialer{}).Call(ctx, "GET", "/jobs/"+name, nil, &job))
+		if !ran || job.Outcome != want {
+			t.Errorf("got %v and %q, want %q", ran, job.Outcome, want)
+		}
+	}
+}

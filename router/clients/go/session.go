@@ -262,6 +262,7 @@ type callBody struct {
 	Wait        float64           `json:"wait,omitempty"`
 	Lease       *float64          `json:"timeout,omitempty"`
 	LockDelay   float64           `json:"lockDelay,omitempty"`
+	AtLeast     float64           `json:"atLeast,omitempty"`
 	Priority    int               `json:"priority,omitempty"`
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Cancel      bool              `json:"cancel,omitempty"`

@@ -4,12 +4,14 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import socket
+from urllib.parse import quote
 
 import pytest
 from support import PATIENCE, eventually, output
 
-from wardlock import Client, LockLost, NotAcquired, testing
+from wardlock import Client, Closed, LockLost, NotAcquired, testing
 
 
 def test_gathered_work_runs_under_the_lock_one_call_at_a_time(client, name):
@@ -105,6 +107,39 @@ def test_a_run_and_a_skip_are_different_events(wardlock_url, name):
         assert [client.once(name, lambda _: None, at_least=60) for _ in range(2)] == [True, False]
         eventually(lambda: any(event.kind == "skipped" for event in events))
     assert [event.outcome for event in events if event.kind == "ran"] == ["succeeded"]
+
+
+@pytest.mark.parametrize("outcome", ["succeeded", "lost"])
+def test_a_job_that_ends_during_close_is_recorded_by_its_result(wardlock_url, client, name, outcome):
+    closing = Client(wardlock_url)
+
+    def job(lock):
+        closing.close()
+        if outcome == "lost":
+            lock.check()
+
+    with pytest.raises(LockLost):
+        closing.once(name, job, at_least=60)
+    eventually(lambda: client.call("GET", f"/jobs/{quote(name, safe='')}")["outcome"] == outcome)
+
+
+def test_blocking_hosts_run_each_job_once_although_one_closes(wardlock_url, name):
+    runs, names = [], [f"{name}/{tenant}" for tenant in range(40)]
+
+    def call(host, job):
+        def work(_):
+            runs.append(job)
+            if host is ending:
+                ending.close()
+
+        with contextlib.suppress(Closed, LockLost):
+            host.once(job, work, at_least=60)
+
+    with Client(wardlock_url) as ending, Client(wardlock_url) as healthy:
+        with concurrent.futures.ThreadPoolExecutor(2 * len(names)) as pool:
+            calls = [pool.submit(call, host, job) for host in (ending, healthy) for job in names]
+        assert [each.exception() for each in calls if each.exception()] == []
+    assert sorted(runs) == sorted(names)
 
 
 def test_a_close_that_gives_up_on_work_is_logged(wardlock_url, name, caplog):

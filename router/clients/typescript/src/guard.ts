@@ -139,6 +139,12 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
     return this.#interrupted;
   }
 
+  /** @internal Whether it was held until its client or session was closed. */
+  get lostByClose(): boolean {
+    const { reason } = this.session.signal;
+    return hasCode(reason, "closed") && this.#lostBecause === reason.message;
+  }
+
   /** @internal Returns the grants that `/fence/check` can verify now. */
   fences(): readonly Fence[] {
     return [];

@@ -1,9 +1,8 @@
 import { onAbort, within } from "./abort.js";
-import { ANSWER_GRACE, acquire, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
-import { hasCode, ignore, messageOf, WardlockError } from "./errors.js";
-import { captureContext } from "./events.js";
+import { ANSWER_GRACE, acquire, type Claim, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
+import { ignore, WardlockError } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
-import { finishRun, MIN_LEASE, type OnceOptions, type Runner, type RunOutcome, startRun } from "./jobs.js";
+import { Jobs, MIN_LEASE, type OnceOptions } from "./jobs.js";
 import { type Listing, list } from "./lists.js";
 import { checkOptions } from "./options.js";
 import { route } from "./paths.js";
@@ -11,7 +10,7 @@ import type { Pool, Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
 import { afterReading, checkDuration, countDown, duration, lessDrift, now } from "./time.js";
 import { type CallOptions, GIVE_UP } from "./transport.js";
-import { eagerly, runGuarded } from "./work.js";
+import { runGuarded } from "./work.js";
 
 const ACQUIRE_OPTIONS = [
   "signal",
@@ -156,9 +155,13 @@ export class Lock extends Guard {
   }
 
   /** @internal */
-  asRunner(clientId: string): Runner {
-    const { transport, ttl } = this.session;
-    return { transport, name: this.name, lockId: this.#lockId, clientId, ttl };
+  get id(): string {
+    return this.#lockId;
+  }
+
+  /** @internal */
+  get sessionTtl(): number {
+    return this.session.ttl;
   }
 
   /** @internal */
@@ -249,10 +252,12 @@ function breakLock(session: LiveSession, name: string, lockId: string): Promise<
 /** Distributed locks, in the shape of the Web Locks API. Locks are not reentrant: a task can wait for itself. */
 export class Locks {
   readonly #pool: Pool;
+  readonly #jobs: Jobs;
 
   /** @internal */
   constructor(pool: Pool) {
     this.#pool = pool;
+    this.#jobs = new Jobs(pool);
   }
 
   /**
@@ -307,8 +312,11 @@ export class Locks {
    * Runs a scheduled job on one of the hosts that call this, as {@link Locks.request | request} does.
    *
    * The job is skipped while another run holds the lock, and until `atLeast` milliseconds have passed since the last run
-   * began, even if that run has failed or its process has exited. The cluster records whether the callback has thrown.
-   * Access rules must also allow the lock `NAME:once`.
+   * began, even if that run has failed or its process has exited. The cluster records whether the callback has thrown, so
+   * one that stops early must throw. Access rules must also allow the lock `NAME:once`.
+   *
+   * While another host is about to run the job, this waits, and takes the job over if that host ends first. In the same
+   * way, it leaves the job to the other hosts if the client is closed before the callback begins.
    *
    * @returns Whether the job ran here.
    */
@@ -318,32 +326,7 @@ export class Locks {
     const { atLeast, atMost } = options;
     checkDuration("atLeast", atLeast ?? 0, MIN_LEASE);
     checkDuration("atMost", atMost, MIN_LEASE);
-    const { transport, clientId } = this.#pool;
-    const began = now();
-    let started: Lock | undefined;
-    let outcome: RunOutcome = "failed";
-    try {
-      await this.request(name, { wait: 0, lease: atMost }, async (lock) => {
-        await startRun(lock.asRunner(clientId), atLeast);
-        started = lock;
-        lock.check();
-        await eagerly(callback(lock));
-      });
-      outcome = "succeeded";
-      return true;
-    } catch (error) {
-      if (started || !hasCode(error, "held", "skipped")) throw error;
-      transport.report?.({ kind: "skipped", name, reason: messageOf(error) }, captureContext());
-      return false;
-    } finally {
-      if (started) {
-        const took = now() - began;
-        // A guard gives up 1 % of its lease.
-        if (started.interrupted) outcome = atMost && took >= 0.98 * atMost ? "timed-out" : "lost";
-        transport.report?.({ kind: "ran", name, outcome, duration: took }, captureContext());
-        await finishRun(started.asRunner(clientId), outcome);
-      }
-    }
+    return this.#jobs.run(name, { atLeast, atMost }, () => this.#claimJob(name, atLeast, atMost), callback);
   }
 
   /** Deletes the record of a job, so that it is due at once. That needs the right to break `NAME:once`. */
@@ -378,6 +361,24 @@ export class Locks {
   list(prefix = "", options?: CallOptions): Promise<Listing<LockInfo>> {
     checkOptions("locks.list", options);
     return list(this.#pool.transport, "/locks", "locks", { prefix }, options);
+  }
+
+  #claimJob(name: string, atLeast: number, lease: number | undefined): Promise<Lock> {
+    const terms = { timeout: duration(lease) };
+    const claim: Claim<Grant, Lock> = {
+      name,
+      names: [`lock ${name}`],
+      terms: `job ${atLeast}`,
+      path: route`/jobs/${name}/acquire`,
+      body: { ...terms, atLeast: duration(atLeast) },
+      fallback: { path: route`/locks/${name}/acquire`, body: terms },
+      guard: (slot, { body, firstSentAt }) => {
+        const lock = new Lock(slot, name, body, { lease }, this.#pool.explicit !== undefined);
+        if (lease) lock.expireAt(firstSentAt + lessDrift(body.waitedMs + lease));
+        return lock;
+      },
+    };
+    return acquire(this.#pool, { wait: 0 }, claim);
   }
 
   async #acquire(target: string | readonly SetMember[], options: LockOptions): Promise<Guard> {

@@ -72,7 +72,7 @@ export interface Request extends CallOptions {
   urgent?: boolean;
   /** The call does not keep the process alive. */
   background?: boolean;
-  /** The call belongs to the end of a session, and so outlives `close`. */
+  /** The call belongs to the end of a session or of a job's run, and so outlives `close`. */
   ending?: boolean;
 }
 
@@ -131,6 +131,8 @@ export class Transport {
   #reconnectDelay = 0;
   #budgetFullAt = 0;
   #closed: WardlockError | undefined;
+  /** Whether `close` has finished, so that not even an ending is sent. */
+  #isDisconnected = false;
 
   constructor(settings: Settings) {
     this.report = settings.report;
@@ -157,7 +159,7 @@ export class Transport {
     }
     return new Promise((resolve, reject) => {
       const { method, path, body, key, signal, timeout = DEFAULT_TIMEOUT } = request;
-      if (!request.ending) this.throwIfClosed();
+      if (!request.ending || this.#isDisconnected) this.throwIfClosed();
       checkDuration("timeout", timeout);
       signal?.throwIfAborted();
       owner?.throwIfAborted();
@@ -237,6 +239,7 @@ export class Transport {
     const timer = setInterval(() => {}, GIVE_UP);
     await Promise.all([...this.#endings.values(), this.#overflow?.close(error, [])]);
     clearInterval(timer);
+    this.#isDisconnected = true;
     for (const call of this.#calls) call.reject(error);
     this.#dialing?.abort();
     this.#connection?.drop();

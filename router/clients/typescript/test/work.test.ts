@@ -24,6 +24,20 @@ test("a run and a skip are different events, and a close that gives up on work w
   await warned("stopTimeout");
 });
 
+test("a job that ends during a close is recorded by its result", async () => {
+  await using cluster = await startCluster();
+  await using observer = new Wardlock(cluster.url);
+  for (const outcome of ["succeeded", "lost"]) {
+    const client = new Wardlock(cluster.url);
+    const ran = client.locks.once(outcome, { atLeast: 60_000 }, async (lock) => {
+      await client.close();
+      if (outcome === "lost") lock.check();
+    });
+    await assert.rejects(ran, { code: "lock-lost" });
+    assert.equal((await observer.call<{ outcome: string }>("GET", `/jobs/${outcome}`)).outcome, outcome);
+  }
+});
+
 test("a candidate that cannot campaign warns", async (t) => {
   const { url } = await mockGateway(t, () => problem(429, "over-quota"));
   const client = new Wardlock(url);

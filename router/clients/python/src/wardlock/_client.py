@@ -162,8 +162,11 @@ class Client(Locker, Closing):
         process has exited. Choose `at_least` a little shorter than the job's period. With `at_most=…` the lock is lost
         after that time, so that a run that hangs does not stop all later ones.
 
-        The cluster records whether the function has raised an exception. Access rules must also allow the lock
-        `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
+        While another host is about to run the job, `once` waits, and takes the job over if that host ends first. In the
+        same way, it leaves the job to the other hosts if it is interrupted or closed before it calls the function.
+
+        The cluster records whether the function has raised an exception, so one that stops early must raise. Access
+        rules must also allow the lock `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
         """
         return Once(self)
 

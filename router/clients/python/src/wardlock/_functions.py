@@ -82,17 +82,18 @@ class Once:
     ) -> bool:
         if inspect.iscoroutinefunction(function):
             raise TypeError("the coroutine would run after the release: use `.aio`")
-        job, runner = Job(self._client, name, at_least, at_most), self._client._runner
-        try:
-            if lock := runner.call(job.start):
-                with lock, working(lock):
-                    _awaited(function(lock))
-                job.succeeded = True
-        finally:
-            if job.lock:
-                with contextlib.suppress(Error):
-                    runner.call(job.finish)
-        return lock is not None
+        runner = self._client._runner
+        with Job(self._client, name, at_least, at_most) as job:
+            if not (lock := runner.call(job.start)):
+                return False
+            with lock:
+                try:
+                    with job.running(lock):
+                        _awaited(function(lock))
+                finally:
+                    with contextlib.suppress(Error):
+                        runner.call(job.reported)
+        return True
 
     async def aio(
         self,
@@ -102,18 +103,18 @@ class Once:
         at_least: Duration,
         at_most: Duration | None = None,
     ) -> bool:
-        job, runner = Job(self._client, name, at_least, at_most), self._client._runner
-        try:
-            if lock := await runner.call_async(job.start):
-                async with lock:
-                    with working(lock):
+        runner = self._client._runner
+        with Job(self._client, name, at_least, at_most) as job:
+            if not (lock := await runner.call_async(job.start)):
+                return False
+            async with lock:
+                try:
+                    with job.running(lock):
                         _finished(await function(lock))
-                job.succeeded = True
-        finally:
-            if job.lock:
-                with contextlib.suppress(Error):
-                    await runner.call_async(job.finish)
-        return lock is not None
+                finally:
+                    with contextlib.suppress(Error):
+                        await runner.call_async(job.reported)
+        return True
 
 
 class Lead:

@@ -23,6 +23,11 @@ from ._session import LiveSession
 from ._work import caller
 
 MAX_UNANSWERED = 16
+MAX_STARTS = 64
+"""The limit for the jobs between their claims and their functions.
+
+So a burst queues in the process, where it cannot time out, and a process that is killed takes few jobs with it.
+"""
 
 _number = attrgetter("number")
 
@@ -85,6 +90,7 @@ class Pool:
         self.ended: Error | None = None
         self.warned_at = -math.inf
         """A pause of the process is logged once, not for each session."""
+        self.starts = asyncio.Semaphore(MAX_STARTS)
         self._numbers = itertools.count()
         self._usage: dict[str, _Usage] = {}
         self._available: list[LiveSession] = []
@@ -161,7 +167,8 @@ class Pool:
 
     def waits_for_caller(self) -> bool:
         """Return whether closing would wait for a function that cannot go on until the caller does."""
-        return any(caller.get().holds_up(guard) for session in self.sessions for guard in session.working.copy())
+        guards = (guard for session in self.sessions for guard in session.working.copy() | session.reporting)
+        return any(map(caller.get().holds_up, guards))
 
     def close(self, reason: str) -> list[asyncio.Task[None]]:
         """Mark all guards lost at once, and return the tasks that then end the sessions (rule 9)."""

@@ -44,6 +44,8 @@ class LiveSession:
         self.guards: set[Guard] = set()
         self.working: set[Guard] = set()
         """The guards under which a function is running. The application's threads change this."""
+        self.reporting: set[Guard] = set()
+        """The locks of jobs, from their claims until their ends are reported."""
         self.retired = False
         """Whether the session may hold something that no guard owns. It is then closed as soon as it is idle."""
         self.claims: dict[Names, Claim] = {}
@@ -147,7 +149,7 @@ class LiveSession:
                 await self.link.send(call, closing=True)
 
     async def _await_work(self) -> None:
-        """Keep the session alive in the cluster until its functions have ended (rule 9)."""
+        """Keep the session alive in the cluster until its functions have ended and are reported (rule 9)."""
 
         async def keep_alive() -> None:
             call = Call("POST", f"/sessions/{self.id}/keepalive", patience=self.ttl / 6, paced=False, urgent=True)
@@ -156,7 +158,7 @@ class LiveSession:
 
         limit = self.link.settings.stop_timeout
         due, end = now(), now() + limit
-        while self.working and now() < end:
+        while (self.working or self.reporting) and now() < end:
             if now() >= due:
                 due = now() + self.ttl / 4
                 self.link.runner.spawn(keep_alive())

@@ -183,13 +183,19 @@ final class Acquisition<G extends Guard> {
         } else if (pool.transport.outbox.hasRoomToWait()) {
             sent.waitingUntil(waitEnd);
         }
+        send(turn, sent);
+    }
+
+    private void send(Pool.Turn turn, Call sent) {
         call = sent;
-        pool.loop.whenDone(session.send(sent), (response, error) -> {
+        pool.loop.whenDone(turn.session().send(sent), (response, error) -> {
             call = null;
             if (error == null && !"false".equals(Json.string(response, "isLeader"))) {
                 onGranted(turn, sent, response);
             } else if (error == null || error instanceof LockHeldException) {
                 onHeld(turn, sent, error == null ? lostElection(response) : error);
+            } else if (!ended && Job.needsPlainAcquire(sent, error)) {
+                send(turn, Job.asPlainAcquire(sent, claim.name()));
             } else {
                 onFailed(turn, sent, error);
             }
@@ -236,7 +242,7 @@ final class Acquisition<G extends Guard> {
     }
 
     private void onFailed(Pool.Turn turn, Call sent, WardlockException error) {
-        if (sent.firstSent == null || pool.isClosed()) {
+        if (sent.firstSent == null || pool.isClosed() || Job.isRefusal(error)) {
             turn.session().settle(sent);
             giveBack(turn);
         } else {

@@ -44,7 +44,7 @@ record Claim<G extends Guard>(
 
     /** Returns whether the cluster would refuse both claims in the same states. */
     boolean isRefusedLike(Claim<?> other) {
-        return names.equals(other.names) && Stream.of("mode", "permits", "priority", "locks")
+        return names.equals(other.names) && Stream.of("mode", "permits", "priority", "locks", "atLeast")
                 .allMatch(field -> Objects.equals(fields.get(field), other.fields.get(field)));
     }
 

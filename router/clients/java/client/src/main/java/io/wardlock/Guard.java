@@ -328,7 +328,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
                         : CompletableFuture.failedFuture(error));
     }
 
-    private String lossReason() {
+    final String lossReason() {
         synchronized (monitor) {
             if (release != null) {
                 return lossBeforeRelease;

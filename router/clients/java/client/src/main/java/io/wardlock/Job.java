@@ -2,15 +2,30 @@ package io.wardlock;
 
 import com.google.gson.JsonObject;
 import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 
-/** The runs of a scheduled job, for {@link Locker#once}. */
+/** One attempt to run a scheduled job, for {@link Locker#once}. RULES.md describes its steps. */
 final class Job {
-    /** The limit for the report of a run's end. Without the report, the run counts as lost. */
-    private static final Duration REPORT_TIMEOUT = Duration.ofSeconds(5);
+    /**
+     * The limit for the jobs between their claims and their work. So a burst queues in the process, where it cannot
+     * time out, and a process that is killed takes few jobs with it.
+     */
+    static final int MAX_STARTS = 64;
+    /** The pause between two attempts to claim a job that another host is starting. */
+    private static final long MIN_PAUSE_MILLIS = 50;
+    private static final long MAX_PAUSE_MILLIS = 1000;
+    /** The limit for the retries of the report of a run's end. Without the report, the run counts as lost. */
+    private static final Duration REPORT_TIMEOUT = Duration.ofMinutes(1);
 
     private final Locker locker;
     private final Pool pool;
     private final String name;
+    private boolean hasPermit;
+    private long claimedAt;
+    /** The end of the work, once it has run. */
+    private ClientEvent.Ran ran;
 
     Job(Locker locker, String name) {
         this.locker = locker;
@@ -18,32 +33,51 @@ final class Job {
         this.name = name;
     }
 
+    /** Returns whether the error is the cluster's refusal of a claim, which leaves nothing to cancel. */
+    static boolean isRefusal(WardlockException error) {
+        return error.is("starting") || error.is("skipped");
+    }
+
+    /** Returns whether the call is a claim that has reached a gateway up to 0.5.0, which does not have that call. */
+    static boolean needsPlainAcquire(Call call, WardlockException error) {
+        return call.body.has("atLeast") && (error.is("unknown-path") || error.is("method-not-allowed"));
+    }
+
+    /** The request keeps its number, because an earlier attempt may have reached a newer gateway. */
+    static Call asPlainAcquire(Call claim, String name) {
+        var body = claim.body.deepCopy();
+        body.remove("atLeast");
+        var plain = new Call("POST", HeldLock.path(name) + "/acquire", body, claim.deadline);
+        plain.patience = claim.patience;
+        plain.firstSent = claim.firstSent;
+        plain.inDoubt = claim.inDoubt;
+        return plain;
+    }
+
     /** Runs the job if it is due. {@code atMost} may be null. */
     <E extends Exception> boolean run(Duration atLeast, Duration atMost, Locker.Action<E> job) throws E {
         if (atLeast.compareTo(Duration.ofMillis(100)) < 0 || atLeast.compareTo(Duration.ofDays(30)) > 0) {
             throw new IllegalArgumentException("atLeast must be between 100 ms and 30 days, not " + atLeast);
         }
-        long began = System.nanoTime();
-        var lock = start(atLeast, atMost == null ? LockOptions.noWait() : LockOptions.noWait().withLease(atMost));
-        if (lock == null) {
-            return false;
-        }
-        var run = new GuardedRun<>(lock);
-        var outcome = "failed";
         try {
-            run.run(held -> {
-                job.run(held);
-                return null;
+            var lock = claim(atLeast, atMost == null ? LockOptions.noWait() : LockOptions.noWait().withLease(atMost));
+            // All of this is guarded work, so closing the client waits for the report.
+            return new GuardedRun<>(lock).run(held -> {
+                start(lock, atLeast);
+                work(lock, atMost, job);
+                return true;
             });
-            outcome = "succeeded";
-            return true;
-        } finally {
-            var took = Duration.ofNanos(System.nanoTime() - began);
-            if (run.wasLost()) {
-                // A guard gives up 1 % of its lease.
-                outcome = atMost != null && took.toMillis() >= 0.98 * atMost.toMillis() ? "timed-out" : "lost";
+        } catch (WardlockException e) {
+            if (ran != null || !isSkip(e)) {
+                throw e;
             }
-            finish(lock, outcome, took);
+            emit(new ClientEvent.Skipped(name, e.getMessage()));
+            return false;
+        } finally {
+            returnPermit();
+            if (ran != null) {
+                emit(ran);
+            }
         }
     }
 
@@ -57,22 +91,61 @@ final class Job {
         }
     }
 
-    /** Returns the job's lock, or null if the job is skipped. */
-    private HeldLock start(Duration atLeast, LockOptions options) {
-        HeldLock lock = null;
+    private static boolean isSkip(WardlockException error) {
+        return error.is("held") || error.is("skipped");
+    }
+
+    /** Takes the job and its lock. Waits while another host is starting the job. */
+    private HeldLock claim(Duration atLeast, LockOptions options) {
+        var fields = Json.with(options.fields(), "atLeast", atLeast);
+        var claim = new Claim<>(Kind.LOCK, List.of(name), path() + "/acquire", fields, options, HeldLock::new);
+        for (long pause = MIN_PAUSE_MILLIS; true; pause = Math.min(2 * pause, MAX_PAUSE_MILLIS)) {
+            takePermit();
+            claimedAt = System.nanoTime();
+            try {
+                return locker.acquire(claim);
+            } catch (WardlockException e) {
+                if (!e.is("starting")) {
+                    throw e;
+                }
+            }
+            returnPermit();
+            try {
+                Thread.sleep(ThreadLocalRandom.current().nextLong(pause / 2, pause));
+            } catch (InterruptedException e) {
+                throw Futures.interrupted(e);
+            }
+        }
+    }
+
+    /** Has the cluster record the run. If the work cannot begin, the job goes back to the other hosts. */
+    private void start(HeldLock lock, Duration atLeast) {
         try {
-            lock = locker.lock(name, options);
             startRun(lock, atLeast);
-            return lock;
+            returnPermit();
+            lock.check();
         } catch (WardlockException e) {
-            if (lock != null) {
-                lock.close();
+            returnPermit();
+            if (!isSkip(e)) {
+                finish(lock, "not-started");
             }
-            if (!e.is("held") && !e.is("skipped")) {
-                throw e;
-            }
-            emit(new ClientEvent.Skipped(name, e.getMessage()));
-            return null;
+            throw e;
+        }
+    }
+
+    private void takePermit() {
+        try {
+            pool.starts.acquire();
+        } catch (InterruptedException e) {
+            throw Futures.interrupted(e);
+        }
+        hasPermit = true;
+    }
+
+    private void returnPermit() {
+        if (hasPermit) {
+            hasPermit = false;
+            pool.starts.release();
         }
     }
 
@@ -104,13 +177,51 @@ final class Job {
         }
     }
 
-    private void finish(HeldLock lock, String outcome, Duration took) {
-        emit(new ClientEvent.Ran(name, outcome, took));
+    private <E extends Exception> void work(HeldLock lock, Duration atMost, Locker.Action<E> job) throws E {
+        tell(lock, "/confirm", null);
+        boolean succeeded = false;
         try {
-            call("POST", path() + "/finish", Json.object("lockId", lock.lockId(), "outcome", outcome), REPORT_TIMEOUT);
-        } catch (WardlockException e) {
-            // The caller needs the result of the job, and not that of the report.
+            job.run(lock);
+            succeeded = true;
+        } finally {
+            var took = Duration.ofNanos(System.nanoTime() - claimedAt);
+            ran = new ClientEvent.Ran(name, outcome(lock, succeeded, took, atMost), took);
+            finish(lock, ran.outcome());
         }
+    }
+
+    private static String outcome(HeldLock lock, boolean succeeded, Duration took, Duration atMost) {
+        if (lock.loss() == null) {
+            return succeeded ? "succeeded" : "failed";
+        }
+        // A guard gives up 1 % of its lease.
+        if (atMost != null && took.toMillis() >= 0.98 * atMost.toMillis()) {
+            return "timed-out";
+        }
+        // Closing keeps the lock until the work has ended.
+        return succeeded && Pool.CLOSED.equals(lock.lossReason()) ? "succeeded" : "lost";
+    }
+
+    /** Reports the end of the attempt. Without a prompt answer, the report goes on in the background. */
+    private void finish(HeldLock lock, String outcome) {
+        var report = tell(lock, "/finish", outcome).exceptionallyCompose(error -> {
+            // A gateway of 0.5.0 cannot take a job back.
+            return outcome.equals("not-started") && WardlockException.from(error).is("invalid-field")
+                    ? tell(lock, "/finish", "lost")
+                    : CompletableFuture.failedFuture(error);
+        });
+        // The caller needs the result of the job, and not that of the report.
+        Futures.join(report.exceptionally(error -> null), Call.GIVE_UP);
+    }
+
+    /** Sends an idempotent call about the run, also while the client closes. {@code outcome} may be null. */
+    private CompletableFuture<JsonObject> tell(HeldLock lock, String step, String outcome) {
+        var body = Json.object("lockId", lock.lockId(), "outcome", outcome);
+        var call = new Call("POST", path() + step, body, REPORT_TIMEOUT);
+        call.persistent = true;
+        call.outlivesClose = true;
+        pool.loop.execute(() -> pool.transport.send(call));
+        return call.result;
     }
 
     private void emit(ClientEvent event) {

@@ -210,8 +210,11 @@ public abstract sealed class Locker permits Wardlock, Session {
      *
      * <p>The job is skipped while another run holds the lock, and until {@code atLeast} has passed since the last run
      * began, even if that run has failed or its process has exited. Choose {@code atLeast} a little shorter than the
-     * job's period. The cluster records whether the job has thrown. Access rules must also allow the lock
-     * {@code NAME:once}.
+     * job's period. The cluster records whether the job has thrown, so one that stops early must throw. Access rules
+     * must also allow the lock {@code NAME:once}.
+     *
+     * <p>While another host is about to run the job, this waits, and takes the job over if that host ends first. In the
+     * same way, it leaves the job to the other hosts after an interrupt or a close before the job begins.
      *
      * @return whether the job ran here
      */

@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
 import java.util.stream.Stream;
 
 /**
@@ -23,6 +24,8 @@ import java.util.stream.Stream;
  * which is never replaced.
  */
 final class Pool {
+    /** The reason for which closing loses the guards. */
+    static final String CLOSED = "its client or session was closed";
     private static final int MAX_UNANSWERED = 16;
     /** The time that callbacks get to stop the work, before closing frees their locks. */
     private static final Duration CALLBACK_TIMEOUT = Duration.ofSeconds(1);
@@ -50,6 +53,8 @@ final class Pool {
     final CompletableFuture<Void> finished = new CompletableFuture<>();
     /** The current registration of each instance, by its path. */
     final Map<String, Registration> registrations = new HashMap<>();
+    /** The permits for starting the runs of jobs. The application's threads take them. */
+    final Semaphore starts = new Semaphore(Job.MAX_STARTS, true);
     /** The time that work gets to stop, before closing frees its locks. */
     private final Duration stopTimeout;
     private final JsonObject fields;
@@ -192,7 +197,7 @@ final class Pool {
             // A registration may be between two sessions.
             var registered = List.copyOf(registrations.values());
             registered.forEach(registration -> registration.end("its client was closed"));
-            ending.forEach(session -> session.lose("its client or session was closed"));
+            ending.forEach(session -> session.lose(CLOSED));
             // Work that begins after this finds its guard lost.
             stopping = Stream.concat(ending.stream().flatMap(session -> session.guards.stream()), registered.stream())
                     .distinct().flatMap(Guard::listeners).toList();

@@ -67,6 +67,21 @@ class WorkTest extends ClusterTest {
     }
 
     @Test
+    void aJobThatEndsDuringCloseIsRecordedByItsResult() {
+        for (var outcome : List.of("succeeded", "lost")) {
+            var closing = builder(CLUSTER.address()).build();
+            assertThrows(LockLostException.class, () -> closing.once(name + outcome, Duration.ofMinutes(1), lock -> {
+                closing.close();
+                if (outcome.equals("lost")) {
+                    lock.check();
+                }
+            }));
+            var job = client.call("GET", "/jobs/" + Json.escape(name + outcome), null);
+            assertEquals(outcome, Json.string(Json.parse(job).getAsJsonObject(), "outcome"));
+        }
+    }
+
+    @Test
     void aReturnedFutureKeepsTheLock() {
         var rest = new CompletableFuture<String>();
         var result = client.withLock(name, lock -> rest);
