@@ -119,7 +119,7 @@ test("with access control", async (t) => {
     await sees(page, "payments/refunds/1");
     assert.equal(await page.getByText("search/1").count(), 0);
     const menu = await page.getByRole("navigation", { name: "Sections" }).getByRole("link").allTextContents();
-    assert.deepEqual(menu, ["Overview", "Locks", "Wait graph", "Configuration", "Events"]);
+    assert.deepEqual(menu, ["Overview", "Locks", "Wait graph", "Jobs", "Configuration", "Events"]);
     for (const route of ["", "locks/payments/1", "config/payments/limit", "events", "search?q=pay"]) {
       await page.goto(gateway.page(route));
       await settled(page);

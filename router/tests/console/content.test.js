@@ -23,12 +23,15 @@ async function addEverything(name, metadata) {
   await gateway.enqueue(waiter, name, { metadata });
   for (const holder of [sessionId, second]) await gateway.acquire(holder, `${name}s`, { mode: "shared", metadata });
   await gateway.call("POST", `/leader/election/${name}`, { candidateId: name, sessionId, metadata });
+  await gateway.runJob(sessionId, `${name}j`, { outcome: "failed", detail: name }, 0.1);
   const instance = { address: `${name}.example`, port: 443, ttl: 600, tags: [name, `${name}2`], metadata };
   await gateway.call("PUT", `/services/${name}/instances/${name}`, instance);
   for (const version of [1, 2]) await gateway.put(name, JSON.stringify({ version, ...metadata }), `text/${name}`);
   return [
     `sessions/${sessionId}`,
     `locks/${name}s`,
+    `locks/${name}j`,
+    `jobs/${name}j`,
     ...["locks", "elections", "services", "config"].map((it) => `${it}/${name}`),
   ];
 }
@@ -57,9 +60,9 @@ test("long names push nothing out of view", async () => {
   await sees(page, "Nothing has happened");
   const details = await addEverything(name, { host: "鎖".repeat(80), [name]: "x" });
   await sees(page, "to version 2");
-  const lists = ["events", "", "locks", "waits", "sessions", "elections", "config", "services", "search?q=wm"];
+  const lists = ["events", "", "locks", "waits", "sessions", "elections", "jobs", "config", "services"];
   const overflows = [];
-  for (const route of [...lists, ...details]) {
+  for (const route of [...lists, "search?q=wm", ...details]) {
     await visit(page, route);
     await sees(page, /wmwm/);
     for (const width of [1280, 1024, 360]) {

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import axe from "axe-core";
 import { button, sees, setHidden, settled } from "./support/browser.js";
 import { until } from "./support/gateway.js";
@@ -82,6 +83,33 @@ test("a lock shows its holder, its queue in order, and why earlier grants ended"
   assert.equal(await page.locator(".timeline rect").count(), 3);
 });
 
+test("the jobs that fail or are overdue can be listed alone, and each says why", async () => {
+  const page = await browser.open(gateway.page("jobs"));
+  await sees(page.getByRole("row", { name: "billing/tenant-1" }), "Succeeded");
+  await page.getByRole("link", { name: "Failing or overdue" }).click();
+  await page.getByRole("row", { name: "billing/tenant-1" }).waitFor({ state: "detached" });
+  await sees(page.getByRole("row", { name: "stock/import" }), "Overdue");
+  await sees(page.getByRole("row", { name: "cron/report" }), "Failed");
+  await page.getByRole("link", { name: "cron/report" }).click();
+  await sees(page, "exit status 3");
+  await page.goto(gateway.page("jobs/cron/other"));
+  await sees(page, "This job has no record");
+  await page.goto(gateway.page("search?q=tenant"));
+  await sees(page.getByRole("group", { name: "Jobs" }), "billing/tenant-1");
+});
+
+test("the lock of a failed job shows the failure, and not a release", async () => {
+  const session = await gateway.openSession("mailer");
+  await gateway.runJob(session, "mail/digest", { outcome: "failed" }, 0.1);
+  await sleep(200);
+  await gateway.runJob(session, "mail/digest", { outcome: "timed-out" }, 0.1);
+  const page = await browser.open(gateway.page("locks/mail/digest"));
+  const endings = page.getByRole("group", { name: "History" }).locator("td:nth-child(2)");
+  await sees(endings, "Timed out");
+  assert.deepEqual(await endings.allTextContents(), ["Timed out", "Outcome not kept"]);
+  assert.doesNotMatch(String(await page.locator("main").textContent()), /Released/);
+});
+
 test("the wait graph follows a chain and marks a cycle", async () => {
   const page = await browser.open(gateway.page("waits"));
   await sees(page, "Possible deadlock");
@@ -122,6 +150,17 @@ test("names and values stay text, and each has an address that can be pasted", a
     assert.equal(await page.locator("main img").count(), 0);
   }
   assert.deepEqual(titles.sort(), names.map(([name, shown]) => shown ?? name).sort());
+});
+
+test("a job's name, host and details stay text", async () => {
+  const markup = "<img src=x>`code`";
+  await gateway.runJob(await gateway.openSession(markup), markup, { outcome: "failed", detail: markup });
+  const page = await browser.open(gateway.page("jobs"));
+  await page.getByRole("link", { name: markup }).click();
+  await sees(page, "Details");
+  // The title, the details, the host and the lock.
+  assert.equal(await page.locator("main bdi").filter({ hasText: markup }).count(), 4);
+  assert.equal(await page.locator("main img, main code").count(), 0);
 });
 
 test("the keyboard alone finds a lock and breaks it, and Enter alone does not", async () => {

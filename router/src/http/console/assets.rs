@@ -50,6 +50,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/config.js",
     "pages/elections.js",
     "pages/events.js",
+    "pages/jobs.js",
     "pages/locks.js",
     "pages/nodes.js",
     "pages/overview.js",

@@ -144,6 +144,20 @@ export class Gateway {
   }
 
   /**
+   * Takes a scheduled job through one run.
+   * @param {string} sessionId
+   * @param {string} job
+   * @param {{outcome: string, detail?: string}} end
+   */
+  async runJob(sessionId, job, end, atLeast = 3300) {
+    const path = `/jobs/${encodeURIComponent(job)}`;
+    const { lockId } = await this.call("POST", `${path}/acquire`, { sessionId, atLeast });
+    await this.call("POST", `${path}/start`, { lockId, atLeast });
+    await this.call("POST", `${path}/finish`, { lockId, ...end });
+    await this.release(job, lockId);
+  }
+
+  /**
    * @param {string} name
    * @returns {Promise<Api.Lock>}
    */

@@ -46,11 +46,16 @@ export async function addSample(gateway) {
   const candidate = { candidateId: "shipping-1", sessionId: shipping, wait: 600 };
   gateway.call("POST", "/leader/election/scheduler", candidate).catch(() => {});
 
+  await gateway.runJob(billing, "billing/tenant-1", { outcome: "succeeded" });
+  await gateway.runJob(report, "cron/report", { outcome: "failed", detail: "exit status 3" });
+  await gateway.runJob(stock, "stock/import", { outcome: "succeeded" }, 0.1);
+
   await addConfiguration(gateway);
   await addServices(gateway);
   const lists = ["", "locks", "waits", "sessions", "elections", "config", "services", "shards", "nodes", "events"];
   const details = ["locks/orders/42", "locks/catalog", `sessions/${billing}`, "elections/scheduler"];
-  return [...lists, ...details, "config/payments/limits", "services/payments", "shards/1", "search?q=s"];
+  const jobs = ["jobs", "jobs/cron/report", "locks/cron/report"];
+  return [...lists, ...details, ...jobs, "config/payments/limits", "services/payments", "shards/1", "search?q=s"];
 }
 
 /** @param {Gateway} gateway */

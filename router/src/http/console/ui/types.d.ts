@@ -63,6 +63,21 @@ declare namespace Api {
   };
   type ListedElection = Election & { electionName: string };
 
+  type Job = {
+    jobName: string;
+    host: string;
+    startedAt: string;
+    endedAt: string | null;
+    outcome: string;
+    detail: string | null;
+    atLeast: number;
+    dueAt: string;
+    lastSuccessAt: string | null;
+    failures: number;
+    overdue: boolean;
+    lastSkip: { host: string; at: string } | null;
+  };
+
   type Version = { version: number; updatedAt: string; contentType?: string; size: number; deleted?: boolean };
   type Versions = { versions: Version[] };
   type Configs = Page & { configs: (Version & { path: string })[] };

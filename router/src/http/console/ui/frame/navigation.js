@@ -57,7 +57,7 @@ export function revealCurrentSection() {
 
 /** @param {Route} route */
 export function topBar(route) {
-  const label = "Search locks, sessions, paths and services";
+  const label = "Search locks, jobs, sessions, paths and services";
   const value = route.section === "search" ? (route.params.get("q") ?? "") : "";
   const search = h("input", {
     type: "search",

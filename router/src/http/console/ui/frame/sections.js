@@ -4,6 +4,7 @@ import { may, mayListSessions } from "../lib/access.js";
 import { configPage, configsPage } from "../pages/config.js";
 import { electionPage, electionsPage } from "../pages/elections.js";
 import { eventsPage, watchableKinds } from "../pages/events.js";
+import { jobPage, jobsPage } from "../pages/jobs.js";
 import { lockPage, locksPage } from "../pages/locks.js";
 import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
@@ -67,6 +68,15 @@ export const SECTIONS = [
     isAllowed: () => may("read", "election"),
     list: electionsPage,
     detail: electionPage,
+  },
+  {
+    id: "jobs",
+    title: "Jobs",
+    key: "j",
+    icon: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13zM8 4.5V8l2.5 1.5",
+    isAllowed: () => may("read", "lock"),
+    list: jobsPage,
+    detail: jobPage,
   },
   {
     id: "config",

@@ -27,6 +27,8 @@ export const LOCKS = { path: "/locks", field: "locks", key: (row) => row.lockNam
 export const SESSIONS = { path: "/sessions", field: "sessions", key: (row) => row.sessionId };
 /** @type {Collection<Api.ListedElection>} */
 export const ELECTIONS = { path: "/leader", field: "elections", key: (row) => row.electionName };
+/** @type {Collection<Api.Job>} */
+export const JOBS = { path: "/jobs", field: "jobs", key: (row) => row.jobName };
 /** @type {Collection<Api.Configs["configs"][number]>} */
 export const CONFIGS = { path: "/config", field: "configs", key: (row) => row.path };
 /** @type {Collection<Api.Service>} */

@@ -6,14 +6,17 @@ import { pathOf } from "../lib/api.js";
 import { count, duration, portion } from "../lib/format.js";
 import { LOCKS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
-import { historyView, queueTable } from "../parts/holders.js";
+import { describeEnd, historyView, queueTable } from "../parts/holders.js";
 import { action, empty, facts, footnote, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
 import { choice, listParams, listSheet, nameFilter } from "../parts/lists.js";
 import { metadata } from "../parts/secrets.js";
 import { client, expected, link, name, none, quiet, relative, since, status, tally } from "../parts/text.js";
+import { describeOutcome, jobState } from "./jobs.js";
 
 /** Maximum number of holders that are listed. */
 const HOLDER_ROWS = 100;
+/** Few locks belong to a job, so a lock's page looks for a job's record less often. */
+const JOB_REFRESH_MS = 5000;
 
 /** @param {Route} route */
 export function locksPage({ params }) {
@@ -64,7 +67,16 @@ export function lockPage(lockName) {
   /** @type {Resource<Api.History>} */
   const history = poll(`${path}?history`);
   const title = name(lockName, Infinity);
-  const historyPanel = () => panel("History", loaded(history, historyView), "Newest first");
+  /** @type {Resource<Api.Job>} */
+  const { data: job } = poll(pathOf("jobs", lockName), { everyMs: JOB_REFRESH_MS });
+  const historyPanel = () => [
+    job && panel("Scheduled job", lastRun(job)),
+    panel(
+      "History",
+      loaded(history, (data) => historyView(data, job && describeRuns(job, data))),
+      "Newest first",
+    ),
+  ];
   if (lock.error?.code === "lock-free") {
     return [heading(title, status("quiet", "Free: nobody holds it or waits for it")), historyPanel()];
   }
@@ -90,6 +102,32 @@ export function lockPage(lockName) {
     panel("Queue", queueTable(queue, queueLength), queueLength > 0 && count(queueLength, "waiter")),
     historyPanel(),
   ];
+}
+
+/** @param {Api.Job} job */
+function lastRun(job) {
+  return facts([
+    ["Job", link("jobs", job.jobName)],
+    ["Last run", jobState(job)],
+  ]);
+}
+
+/**
+ * Describes the ends of the grants of a job's lock. A run that fails releases its lock, too, so "Released" would pass
+ * for a success. The cluster keeps only the outcome of the last run.
+ * @param {Api.Job} job
+ * @param {Api.History} history
+ * @returns {(past: Api.PastHolder) => [Tone, string]}
+ */
+function describeRuns(job, { history }) {
+  const [started, ended] = [Date.parse(job.startedAt), Date.parse(job.endedAt ?? "")];
+  const last = history.find(
+    (past) => past.holder === job.host && Date.parse(past.acquiredAt) <= ended && Date.parse(past.endedAt) >= started,
+  );
+  return (past) => {
+    if (past.reason !== "released") return describeEnd(past);
+    return past === last ? describeOutcome(job) : ["quiet", "Outcome not kept"];
+  };
 }
 
 /** @param {Api.Lock} lock */

@@ -4,12 +4,13 @@ import { may, mayListSessions } from "../lib/access.js";
 import { h } from "../lib/dom.js";
 import { portion } from "../lib/format.js";
 import { href } from "../lib/routes.js";
-import { CONFIGS, ELECTIONS, LOCKS, list, parseFilter, SERVICES } from "../lib/scan.js";
+import { CONFIGS, ELECTIONS, JOBS, LOCKS, list, parseFilter, SERVICES } from "../lib/scan.js";
 import { empty, heading, loaded, panel, placeholder, sheet } from "../parts/layout.js";
 import { searchLimit } from "../parts/lists.js";
 import { link, name, quiet } from "../parts/text.js";
 import { configsTable } from "./config.js";
 import { electionsTable } from "./elections.js";
+import { jobsTable } from "./jobs.js";
 import { locksTable } from "./locks.js";
 import { servicesTable } from "./services.js";
 import { searchSessions, sessionsTable } from "./sessions.js";
@@ -27,6 +28,7 @@ export function searchPage({ params }) {
       group("Sessions", "session", href("sessions", null, { client: text }), searchSessions(text, null), sessionsTable),
     may("read", "election") &&
       group("Elections", "election", all("elections"), list(ELECTIONS, filter), electionsTable),
+    may("read", "lock") && group("Jobs", "job", all("jobs"), list(JOBS, filter), jobsTable),
     may("read", "config") && group("Configuration", "path", all("config"), list(CONFIGS, filter), configsTable),
     may("read", "service") && group("Services", "service", all("services"), list(SERVICES, filter), servicesTable),
   ].filter((found) => found !== false);

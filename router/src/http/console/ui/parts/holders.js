@@ -51,14 +51,15 @@ export function queueTable(waiters, length) {
 /**
  * The timeline and the table of earlier holders.
  * @param {Api.History} history
+ * @param {(past: Api.PastHolder) => [Tone, string]} [describe]
  */
-export function historyView({ holders, history }) {
+export function historyView({ holders, history }, describe = describeEnd) {
   if (history.length === 0) return empty("No earlier holder is known.");
   return [
-    timeline(holders, history),
+    timeline(holders, history, describe),
     table("History", history, (past) => past.lockId, [
       { title: "Client", cell: client },
-      { title: "Ended by", cell: ending },
+      { title: "Ended by", cell: (past) => ending(past, describe(past)) },
       { title: "Waited", kind: "number minor", cell: (past) => duration(past.waitedMs / 1000) },
       { title: "Held for", kind: "number", cell: (past) => duration(past.heldFor) },
       { title: "Fencing token", kind: "number minor", cell: (past) => past.fencingToken },
@@ -67,9 +68,16 @@ export function historyView({ holders, history }) {
   ];
 }
 
+/**
+ * @param {{reason: string}} past
+ * @returns {[Tone, string]}
+ */
+export function describeEnd({ reason }) {
+  return ENDINGS[reason] ?? ["quiet", reason];
+}
+
 /** @param {{reason: string, breakReason?: string}} past */
-export function ending({ reason, breakReason }) {
-  const [tone, words] = ENDINGS[reason] ?? ["quiet", reason];
+export function ending({ reason, breakReason }, [tone, words] = describeEnd({ reason })) {
   if (tone === "quiet") return quiet(words);
   return status(tone, words, breakReason !== undefined && [": “", name(breakReason, 120), "”"]);
 }
@@ -78,13 +86,14 @@ export function ending({ reason, breakReason }) {
  * One lane for each client, with a bar for each of its grants.
  * @param {Api.Holder[]} holders
  * @param {Api.PastHolder[]} history
+ * @param {(past: Api.PastHolder) => [Tone, string]} describe
  */
-function timeline(holders, history) {
+function timeline(holders, history, describe) {
   const time = now();
   const grants = [
     ...holders.map((holder) => ({ ...holder, to: time, tone: "good", words: "Holds it now" })),
     ...history.map((past) => {
-      const [tone, words] = ENDINGS[past.reason] ?? ["quiet", past.reason];
+      const [tone, words] = describe(past);
       return { ...past, to: Date.parse(past.endedAt), tone, words };
     }),
   ].map((grant) => ({ ...grant, from: Date.parse(grant.acquiredAt) }));
