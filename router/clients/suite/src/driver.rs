@@ -174,6 +174,17 @@ impl Driver {
         }
     }
 
+    /// Waits until this many commands have had an event, or more than this many a response.
+    pub(crate) async fn progress(&self, commands: usize) -> Result<()> {
+        let is_reached = |output: &Output| output.events.len() >= commands || output.responses.len() > commands;
+        self.wait_for(|output| is_reached(output).then_some(Outcome::ok(Value::Null))).await.map(drop)
+    }
+
+    /// Waits until the driver has exited or failed, so that no more events will come.
+    pub(crate) async fn exited(&self) {
+        let _ = self.wait_for(|_| None).await;
+    }
+
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal(signal)
     }

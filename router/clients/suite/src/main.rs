@@ -20,6 +20,7 @@ mod rates;
 mod run;
 mod scenario;
 mod script;
+mod tick;
 mod work;
 
 use std::{path::PathBuf, process::ExitCode};
@@ -50,6 +51,8 @@ enum Command {
     Chaos(Selected<chaos::Options>),
     /// Restart leaders, and run a scheduled job on hosts whose clocks differ
     Work(Selected<work::Options>),
+    /// End one of three hosts while they all call `once` for many jobs
+    Tick(Selected<tick::Options>),
     /// Run a fleet behind HAProxy and NAT through restarts and faults. Needs root
     Deployment(Selected<deployment::Options>),
     /// Compare the rate and the CPU time of each language's clients for Wardlock, etcd and Redis
@@ -89,6 +92,7 @@ async fn execute(Cli { binary, command }: Cli) -> Result<()> {
         Command::Mistakes(it) => mistakes::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Chaos(it) => chaos::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Work(it) => work::run(&binary, &Client::select(&it.clients)?, &it.options).await,
+        Command::Tick(it) => tick::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Deployment(it) => deployment::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Rates(it) => rates::run(&binary, &Client::select(&it.clients)?, &it.options).await,
     }

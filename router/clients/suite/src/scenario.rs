@@ -7,7 +7,7 @@
 //! | `await x`, `peek x` | Waits for the response; returns it or `pending`. |
 //! | `event x`, `events x` | Waits for the object's next event; returns their `count`. |
 //! | `http METHOD PATH …` | Calls the cluster directly. |
-//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `start`, `finish`, `put`, `txn`, `list` (of a service's instances) or `watch`. |
+//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `claim` (a job's acquire), `start`, `confirm`, `finish`, `put`, `txn`, `list` (of a service's instances) or `watch`. |
 //! | `proxy a cut`, `proxy a pass` | Holds everything back; ends all faults and delivers the held messages. |
 //! | `proxy a disconnect`, `proxy a silence` | Closes the present connections; drops all their messages from now on. Held messages are lost. |
 //! | `proxy a dismiss` | Closes the present sockets with code 1001, as a gateway does on purpose. Held messages are lost. |

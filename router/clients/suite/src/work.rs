@@ -11,13 +11,14 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{
-    client::Client,
+    client::{Client, Transport},
     cluster::Cluster,
     driver::{Driver, Handle},
     process::START_TIMEOUT,
     proxy::Proxy,
 };
 
+const TTL: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_secs(7);
 /// The clocks of the five hosts are this far apart, each from the next.
 const SKEW: Duration = Duration::from_millis(500);
@@ -60,7 +61,7 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     for client in clients {
         let old = options.mix.as_deref().map_or_else(|| Ok(client.clone()), |checkout| client.of(checkout))?;
         old.build().await?;
-        let hosts = [client, &old, client, &old, client].map(|client| Host::start(client, &cluster));
+        let hosts = [client, &old, client, &old, client].map(|client| Host::start(client, &cluster, TTL));
         fleets.push((&client.name, try_join_all(hosts).await?));
     }
     for period in 0..options.periods {
@@ -84,24 +85,37 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
 }
 
 /// A process with one client.
-struct Host {
-    driver: Driver,
+pub(crate) struct Host {
+    pub(crate) driver: Driver,
     client: Handle,
-    _proxy: Proxy,
+    _proxy: Option<Proxy>,
 }
 
 impl Host {
-    async fn start(client: &Client, cluster: &Cluster) -> Result<Host> {
+    pub(crate) async fn start(client: &Client, cluster: &Cluster, ttl: Duration) -> Result<Host> {
         let driver = Driver::start(client)?;
-        let proxy = Proxy::start(cluster, client.transport, &["up".to_owned(), "up".to_owned()]).await?;
-        let mut settings = proxy.settings.clone();
-        (settings["clientId"], settings["ttlMs"]) = (json!(client.name), json!(10_000));
+        // No fault is injected, and reading thousands of calls would make the proxy the bottleneck.
+        let (mut settings, proxy) = match client.transport {
+            Transport::Socket => {
+                let addresses = cluster.gateways.lock().unwrap().map(|gateway| format!("http://{gateway}"));
+                (json!({"addresses": addresses}), None)
+            }
+            Transport::Quic => {
+                let proxy = Proxy::start(cluster, client.transport, &["up".to_owned(), "up".to_owned()]).await?;
+                (proxy.settings.clone(), Some(proxy))
+            }
+        };
+        (settings["clientId"], settings["ttlMs"]) = (json!(client.name), json!(ttl.as_millis() as u64));
         let client = driver.send("connect", None, settings);
         driver.response(client).await?.into_body()?;
         Ok(Host { driver, client, _proxy: proxy })
     }
 
-    async fn call(&self, op: &str, fields: Value) -> Result<Value> {
+    pub(crate) fn send(&self, op: &str, fields: Value) -> Handle {
+        self.driver.send(op, Some(self.client), fields)
+    }
+
+    pub(crate) async fn call(&self, op: &str, fields: Value) -> Result<Value> {
         timeout(START_TIMEOUT, self.driver.call(op, self.client, fields)).await??.into_body()
     }
 }
@@ -110,9 +124,9 @@ async fn restart_leaders(client: &Client, cluster: &Cluster, restarts: u32) -> R
     let (mut candidates, mut terms) = (Vec::new(), Vec::new());
     for _ in 0..restarts {
         while candidates.len() < 3 {
-            let host = Host::start(client, cluster).await?;
+            let host = Host::start(client, cluster, TTL).await?;
             let work = json!({"name": client.name, "runMs": 3_600_000, "stopMs": 100});
-            candidates.push((host.driver.send("lead", Some(host.client), work), host));
+            candidates.push((host.send("lead", work), host));
         }
         let began = select_all(candidates.iter().map(|(lead, host)| Box::pin(host.driver.event(*lead, 0))));
         let leader = timeout(START_TIMEOUT, began).await.context("nobody leads")?.1;
