@@ -199,6 +199,9 @@ func TestAChangeCostsAServiceCacheAboutItsOwnSize(t *testing.T) {
 	catchUp := func() { await(t, cache, t.Name(), must(client.Instances(ctx, t.Name()))) }
 	concurrently(t, 100, func(id int) error { register(id, "a"); return nil })()
 	catchUp()
+	// A read can overtake the events of those registrations. They have all arrived once a later event has.
+	register(101, "a")
+	catchUp()
 
 	before := network.ResponseBytes.Load()
 	added := register(100, "a")
