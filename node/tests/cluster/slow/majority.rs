@@ -26,39 +26,59 @@ async fn write_for(client: &Client, time: Duration) {
     }
 }
 
-/// The outages when one node of five dies, a short and a long time after another one's fault has begun.
-fn outages_beside(fault: impl Fn(&Cluster, NodeId)) -> Vec<Duration> {
+/// The number of groups that the nodes other than `without` lead.
+fn led_groups(cluster: &Cluster, without: NodeId) -> usize {
+    let others = cluster.hosts.iter().filter(|(node, _)| **node != without);
+    others.map(|(node, (host, _))| host.status().groups.iter().filter(|it| it.leader == Some(*node)).count()).sum()
+}
+
+/// Kills one node of five, a short and a long time after another one's fault has begun, and measures each outage.
+fn outages_beside(
+    fault: impl Fn(&Cluster, NodeId),
+    measure: impl AsyncFn(&Cluster, &Client) -> Duration,
+) -> Vec<Duration> {
     let outage = |(victim, seconds)| {
         paused(async {
             let (mut cluster, client) = settled(5, MANY_SHARDS).await;
             fault(&cluster, NodeId(5));
             write_for(&client, Duration::from_secs(seconds)).await;
             cluster.stop_node(NodeId(victim)).await;
-            write_all(&client).await
+            measure(&cluster, &client).await
         })
     };
     [(1, 0), (2, 3), (3, 12), (4, 15)].map(outage).to_vec()
 }
 
+async fn until_written(_: &Cluster, client: &Client) -> Duration {
+    write_all(client).await
+}
+
+async fn until_elected(cluster: &Cluster, _: &Client) -> Duration {
+    let began = Instant::now();
+    while led_groups(cluster, NodeId(0)) < 1 + MANY_SHARDS as usize && began.elapsed() < SETTLE {
+        sleep(ms(10)).await;
+    }
+    began.elapsed()
+}
+
 #[test]
 fn one_hung_disk_of_five_does_not_delay_a_failover() {
-    let outages = outages_beside(|cluster, node| {
-        cluster.set_disk_fault(node, DiskFault::HangsUntil(Instant::now() + HOUR));
-    });
+    let hang = |cluster: &Cluster, node| cluster.set_disk_fault(node, DiskFault::HangsUntil(Instant::now() + HOUR));
+    let outages = outages_beside(hang, until_written);
     assert!(outages.iter().all(|outage| *outage < FAILOVER), "{outages:?}");
 }
 
 #[test]
 fn one_slow_disk_of_five_does_not_delay_a_failover() {
-    let outages = outages_beside(|cluster, node| cluster.set_disk_fault(node, DiskFault::Slow(ms(900))));
+    let outages = outages_beside(|cluster, node| cluster.set_disk_fault(node, DiskFault::Slow(ms(900))), until_written);
     assert!(outages.iter().all(|outage| *outage < FAILOVER), "{outages:?}");
 }
 
 #[test]
 fn one_slow_link_of_five_does_not_delay_a_failover() {
-    let outages = outages_beside(|cluster, node| cluster.network.delay_node(node, ms(450)));
-    // The client loses a round trip whenever it asks the distant node for the leader.
-    assert!(outages.iter().all(|outage| *outage < FAILOVER + ms(900)), "{outages:?}");
+    // A write would also count the round trips that its client spends on asking the distant node for the leader.
+    let outages = outages_beside(|cluster, node| cluster.network.delay_node(node, ms(450)), until_elected);
+    assert!(outages.iter().all(|outage| *outage < FAILOVER), "{outages:?}");
 }
 
 #[test]
@@ -90,10 +110,7 @@ fn a_node_with_a_hung_disk_hands_over_every_group() {
         let hung = cluster.leader(PLACEMENT);
         cluster.set_disk_fault(hung, DiskFault::HangsUntil(Instant::now() + HOUR));
         write_for(&client, SETTLE).await;
-        let others = cluster.hosts.iter().filter(|(node, _)| **node != hung);
-        let led =
-            others.map(|(node, (host, _))| host.status().groups.iter().filter(|it| it.leader == Some(*node)).count());
-        assert_eq!(led.sum::<usize>(), 1 + SHARDS as usize);
+        assert_eq!(led_groups(&cluster, hung), 1 + SHARDS as usize);
         let before = terms(&cluster);
         write_for(&client, SETTLE).await;
         assert_eq!(terms(&cluster), before, "leaderships swing");
