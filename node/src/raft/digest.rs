@@ -48,8 +48,11 @@ impl Raft {
         async move {
             let state =
                 timeout(REACH_TIMEOUT, frozen).await.map_err(|_| Skipped::Behind)?.map_err(|_| Skipped::Busy)?;
-            let mut cycle = DutyCycle::new(Arc::clone(&traffic.load), HURRY_AFTER);
-            let hash = move || digest(state, || cycle.rest_if_due(|| false));
+            let load = Arc::clone(&traffic.load);
+            let hash = move || {
+                let mut cycle = DutyCycle::new(load, HURRY_AFTER);
+                digest(state, || cycle.rest_if_due(|| false))
+            };
             traffic.environment.run_paced(hash).await.map_err(|_| Skipped::Unreachable)
         }
     }

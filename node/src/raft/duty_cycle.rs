@@ -18,6 +18,7 @@ pub(super) struct DutyCycle {
 }
 
 impl DutyCycle {
+    /// Call this on the thread that does the work, or its first rest also covers the wait for that thread.
     pub(super) fn new(load: Arc<Load>, limit: Duration) -> DutyCycle {
         let now = Instant::now();
         DutyCycle { load, began: now, rested: now, limit }

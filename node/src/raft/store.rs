@@ -302,9 +302,11 @@ impl RaftStateMachine<Types> for Store {
         let data = data.load(self.replica.environment(), meta.last_log_id.map(pos_to_wire)).await?;
         let data = data.ok_or_else(|| io::Error::other("the snapshot to install is gone"))?;
         let slow_for = if self.applied.is_none() { SLOW_RESTORE } else { Duration::ZERO };
-        let (group, bytes, mut cycle) =
-            (self.replica.group, data.clone(), DutyCycle::new(Arc::clone(&self.load), slow_for));
-        let restore = move || StateMachine::restore_in_steps(group, &bytes, &mut || cycle.rest_if_due(|| false));
+        let (group, bytes, load) = (self.replica.group, data.clone(), Arc::clone(&self.load));
+        let restore = move || {
+            let mut cycle = DutyCycle::new(load, slow_for);
+            StateMachine::restore_in_steps(group, &bytes, &mut || cycle.rest_if_due(|| false))
+        };
         let state = self.replica.environment().run_paced(restore).await??;
         self.replace_state(meta, state, data.len() as u64);
         // The library has just truncated the entries that conflict with the snapshot. If a crash brought them back
