@@ -244,7 +244,7 @@ def little_space(cluster):
 
 @fault("DataDirLost", culprit="node=1;")
 def moved_log(cluster):
-    log = next(cluster.folder.rglob("log.db"))
+    log = min(cluster.folder.rglob("log.db"))
     moved = log.rename(log.with_name("moved.db"))
     yield
     moved.rename(log)

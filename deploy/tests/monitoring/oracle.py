@@ -111,6 +111,10 @@ def stage(program, folder, python, incident):
             print(line, flush=True)
             is_counted = math.isclose(counted, calls, rel_tol=0.05)
             is_failed = math.isclose(share, failures / calls, rel_tol=0.1, abs_tol=0.001)
+            if make is lost_majority and protocol in ("http", "socket"):
+                # Like the client libraries, the generator retries a 503, and a gateway counts each attempt as a request.
+                is_counted = math.isclose(counted * (1 - share), calls - failures, rel_tol=0.05)
+                is_failed = counted * share >= failures
             # Without a stall, the generators' own delays are as long as the cluster's.
             is_timed = not (slows and p99) or abs(bisect.bisect(BUCKETS, p99) - bisect.bisect(BUCKETS, shown)) <= 1
             if not (is_counted and is_failed and is_timed):
