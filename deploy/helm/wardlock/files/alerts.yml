@@ -76,7 +76,7 @@ groups:
         expr: |
           instance:wardlock_router_serving == 0
             unless on (cluster) cluster_job:wardlock_down
-            unless on (cluster) ALERTS{alertname="WardlockShardsDown", alertstate="firing"}
+            unless on (cluster) cluster:wardlock_shards_without_leader:count > 0
         for: 2m
         labels: {severity: warn}
         annotations:
