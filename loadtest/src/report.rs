@@ -49,7 +49,7 @@ pub(crate) struct Report {
     pub(crate) slo: Option<String>,
     /// The generator's machine, the cluster and the time.
     pub(crate) env: Env,
-    /// What the cluster's metrics have shown of it; nothing in reports up to 0.5.0.
+    /// The cluster's shape and its nodes' cores, from its metrics. Reports up to 0.5.0 leave it empty.
     #[serde(default)]
     pub(crate) setup: Setup,
     /// The requested workload.

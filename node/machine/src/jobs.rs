@@ -217,7 +217,8 @@ impl Jobs {
         (*due <= now).then_some(name)
     }
 
-    /// A job that its hosts no longer call. At a tick every job is due, so being due says nothing about that.
+    /// Finds a job that has been due for so long that it counts as retired. Being due is not enough, because every
+    /// job is due at a tick.
     fn retired(&self, now: EntryTime) -> Option<&Name> {
         let is_crowded = self.single.len() >= SINGLE_RUNS_KEPT || self.len() >= JOBS;
         [(&self.single, is_crowded), (&self.repeated, false)].into_iter().find_map(|(index, is_crowded)| {

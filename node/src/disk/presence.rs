@@ -19,7 +19,7 @@ use super::{identity::IDENTITY, locked, log, snapshots};
 /// The files without which a node does not start.
 const NEEDED: [&str; 3] = [log::FILE, snapshots::FILE, IDENTITY];
 
-/// What has happened to a file.
+/// The way in which a node has lost a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     Missing,

@@ -11,7 +11,7 @@ const BESIDE_HEAP: u64 = 128 << 20;
 /// A limit on the memory that a process maps, whether or not it is resident.
 #[derive(Clone, Copy, Debug)]
 pub struct ResourceLimit {
-    /// What operators call it.
+    /// The name of the limit in error messages.
     pub name: &'static str,
     /// The limit.
     pub bytes: u64,

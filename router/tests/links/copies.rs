@@ -1,4 +1,4 @@
-//! Which nodes connect, and which stop, when some run on copies of their data.
+//! Tests that a node on a copy of its data gets no connection, and that the right side stops.
 
 use std::{collections::BTreeMap, ops::Range};
 

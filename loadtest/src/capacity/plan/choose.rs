@@ -48,7 +48,7 @@ impl Demand {
     }
 }
 
-/// What a measurement shows about a cluster and a demand.
+/// Whether a cluster meets a demand, as far as the measurement can show that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The cluster holds the load, with a reserve.

@@ -61,7 +61,7 @@ impl Skipped {
     }
 }
 
-/// What a comparison says about one replica.
+/// The result of a comparison for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It belongs to a majority of equal replicas.

@@ -133,7 +133,7 @@ impl Prometheus {
     }
 }
 
-/// What the people on call get to see during some time.
+/// The pages and the failures that Prometheus shows for a period.
 struct Shown {
     /// The names of the alerts that have paged.
     pages: String,
