@@ -8,6 +8,11 @@ on:
 permissions:
   contents: read
 
+defaults:
+  run:
+    # Otherwise a container job uses sh, and no job notices a failure inside a pipeline.
+    shell: bash
+
 jobs:
   night:
     strategy:
@@ -20,6 +25,8 @@ jobs:
       image: rust:1.95-bookworm
       # The tests create namespaces and mounts, and leave orphans to be reaped.
       options: --privileged --init
+      # Docker's own /dev gets no new loop devices, which the disk faults need, and its /dev/shm holds only 64 MiB.
+      volumes: ["/dev:/dev"]
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0

@@ -8,6 +8,11 @@ on:
 permissions:
   contents: read
 
+defaults:
+  run:
+    # Otherwise a container job uses sh, and no job notices a failure inside a pipeline.
+    shell: bash
+
 jobs:
   build:
     strategy:
@@ -27,6 +32,8 @@ jobs:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
+          # The chart's test reads the manifest of an earlier release.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - name: Install the other tools
         run: |

@@ -4,7 +4,12 @@ description: Adds what the scripts in .ci expect to a Debian container with Rust
 runs:
   using: composite
   steps:
-    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    # The job runs as root, and Git refuses a checkout that belongs to the runner's user. `safe.directory` would not reach the
+    # tests that clear their environment.
+    - run: chown -R root:root "$GITHUB_WORKSPACE"
+      shell: bash
+    # The image has Rust's minimal profile.
+    - run: rustup component add clippy rustfmt
       shell: bash
     - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
       with:
