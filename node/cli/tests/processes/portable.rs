@@ -1,4 +1,4 @@
-//! The code that macOS gets in place of Linux's own calls, and the boundary around those.
+//! The code that macOS and sandboxes get in place of Linux's own calls, and the boundary around those.
 
 use std::{
     fs,
@@ -14,27 +14,22 @@ fn portable() -> Command {
     command
 }
 
-#[test]
-#[cfg_attr(not(debug_assertions), ignore = "only a debug build has the switch")]
-fn dev_and_the_cli_work_without_the_calls_of_linux() {
-    let _place = place();
-    let dir = tempfile::tempdir().unwrap();
-    let dev = Dev::anywhere_by(portable, &[]);
-    let command = |words: &str| {
-        let mut command = portable();
-        command.args(shlex::split(words).unwrap()).current_dir(&dir).stdin(Stdio::null());
-        command.env("WARDLOCK_SERVER", dev.server());
-        command
-    };
+/// Prepares a command line of the program for this cluster, in `dir`.
+fn command(mut program: Command, dev: &Dev, dir: &Path, words: &str) -> Command {
+    program.args(shlex::split(words).unwrap()).current_dir(dir).stdin(Stdio::null());
+    program.env("WARDLOCK_SERVER", dev.server());
+    program
+}
+
+/// Checks that `lock run` ends its command's process group, however the holder ends.
+fn check_that_the_process_group_ends(program: impl Fn() -> Command, dev: &Dev, dir: &Path) {
+    let command = |words: &str| command(program(), dev, dir, words);
     let status = |words: &str| command(words).status().unwrap().code();
     let await_pid = |file: &str| {
-        let read = || fs::read_to_string(dir.path().join(file)).ok()?.trim().parse::<u32>().ok();
+        let read = || fs::read_to_string(dir.join(file)).ok()?.trim().parse::<u32>().ok();
         wait_until(file, TIMEOUT, || read().is_some());
         read().unwrap()
     };
-    let metrics = dev.call("GET", "/metrics", "", &[]).body;
-    assert!(metrics.contains("process_cpu_seconds_total") && !metrics.contains("process_open_fds"));
-
     assert_eq!(status("lock run a -- sh -c '(trap \"\" TERM; exec sleep 600) & echo $! >left; exit 7'"), Some(7));
     assert!(!runs(await_pid("left")), "the process group ends before the release");
     assert_eq!(status("lock run --at-least 1h --at-most 200ms b -- sleep 600"), Some(124));
@@ -47,6 +42,39 @@ fn dev_and_the_cli_work_without_the_calls_of_linux() {
         wait_until("the process group ends", TIMEOUT, || !runs(grandchild));
         holder.wait().unwrap();
     }
+}
+
+#[test]
+fn lock_run_works_in_a_sandbox_that_refuses_prctl() {
+    let _place = place();
+    let dir = tempfile::tempdir().unwrap();
+    let sandbox = dir.path().join("sandbox");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/portable/refuse_prctl.c");
+    assert!(Command::new("cc").arg(source).arg("-o").arg(&sandbox).status().unwrap().success());
+    let sandboxed = || {
+        let (mut command, program) = (Command::new(&sandbox), wardlock());
+        for (removed, _) in program.get_envs() {
+            command.env_remove(removed);
+        }
+        command.arg(program.get_program());
+        command
+    };
+    let dev = Dev::anywhere(&["--nodes", "1"]);
+    check_that_the_process_group_ends(sandboxed, &dev, dir.path());
+    assert!(dev.stop().success());
+}
+
+#[test]
+#[cfg_attr(not(debug_assertions), ignore = "only a debug build has the switch")]
+fn dev_and_the_cli_work_without_the_calls_of_linux() {
+    let _place = place();
+    let dir = tempfile::tempdir().unwrap();
+    let dev = Dev::anywhere_by(portable, &[]);
+    let status = |words: &str| command(portable(), &dev, dir.path(), words).status().unwrap().code();
+    let metrics = dev.call("GET", "/metrics", "", &[]).body;
+    assert!(metrics.contains("process_cpu_seconds_total") && !metrics.contains("process_open_fds"));
+
+    check_that_the_process_group_ends(portable, &dev, dir.path());
 
     let under_nohup = r#"trap "" HUP; exec "$0" lock run c -- sh -c 'kill -s HUP $$; echo survived'"#;
     let mut shell = Command::new("sh");

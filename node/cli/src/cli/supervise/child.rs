@@ -7,7 +7,7 @@
 use std::io;
 
 use nix::unistd::{Pid as TerminalPid, getpgrp, tcgetpgrp, tcsetpgrp};
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpgid, waitpid};
 
 use super::{
     guardian::{GUARDIAN, KILL_INTERVAL, own_binary},
@@ -56,8 +56,8 @@ impl Running {
         called: &'static str,
     ) -> Result<Running, Failure> {
         let (terminal, inherited) = (Terminal::ours(), descendants(&[]));
+        adopt_orphans();
         let spawn = || {
-            adopt_orphans()?;
             let (channel, stdin) = Channel::pair()?;
             let mut guardian = own_binary(GUARDIAN)?;
             guardian.envs(environment.iter().map(|(name, value)| (name, value))).stdin(stdin);
@@ -71,6 +71,7 @@ impl Running {
 
     /// Sends a request to the guardian.
     pub async fn request(&mut self, request: Request) {
+        self.reap_orphans();
         // A stopped guardian would let the command outlive the lock.
         let _ = kill_process(self.guardian, Signal::CONT);
         self.channel.send(&request).await;
@@ -111,6 +112,13 @@ impl Running {
         };
         drop(say(line));
         None
+    }
+
+    /// Reaps the ended orphans of the command's group, which the guardian would take for running processes. This process
+    /// has some if it is a container's first one, and the guardian cannot adopt them.
+    fn reap_orphans(&self) {
+        let Some(group) = self.group else { return };
+        while let Ok(Some(_)) = waitpgid(group, WaitOptions::NOHANG) {}
     }
 
     /// Kills the processes that a dead guardian has left to this one.

@@ -8,7 +8,8 @@
 //! 2. If its parent ends, the lock counts as lost. If its parent is stopped, the deadline passes.
 //! 3. If the guardian is killed, the kernel kills the command, and [its parent](super::child) kills the rest.
 //!
-//! Outside Linux a process cannot adopt orphans, so these promises cover only the command's process group.
+//! Outside Linux and in some sandboxes, a process cannot adopt orphans. There these promises cover only the command's
+//! process group.
 
 use std::{
     ffi::OsString,
@@ -28,7 +29,7 @@ use wardlock_client::{BootClock, Clock};
 use wardlock_router::internal::os::system;
 
 use super::{
-    process_tree::descendants,
+    process_tree::{adopt_orphans, descendants},
     protocol::{Channel, Report, Request, Start},
     supervisor::{Ended, Order, Supervisor, View},
 };
@@ -71,10 +72,12 @@ fn launch(mut arguments: impl Iterator<Item = OsString>) -> Failure {
     let (Some(guardian), Some(program)) = (arguments.next(), arguments.next()) else {
         return Failure::usage("no command to run");
     };
-    let is_guarded = system().die_with_parent().is_ok() && guardian == *Pid::as_raw(getppid()).to_string();
-    let error = match is_guarded {
-        true => Command::new(&program).args(arguments).exec(),
-        false => io::Error::other("its guardian has ended"),
+    // If a sandbox refuses this, the guardian's parent still kills the command, as it does on macOS.
+    let _ = system().die_with_parent();
+    let error = if guardian == *Pid::as_raw(getppid()).to_string() {
+        Command::new(&program).args(arguments).exec()
+    } else {
+        io::Error::other("its guardian has ended")
     };
     // The lock is held until this process ends.
     crate::common::stderr::never_block();
@@ -93,9 +96,8 @@ async fn guard() -> Result<ExitCode, Failure> {
         channel.send(&Report::Done { code: Code::Lost.status(), lost: true }).await;
         return Ok(ExitCode::SUCCESS);
     }
-    let cannot_start = |e| Failure::error(format!("cannot start the command: {e}"));
-    let adopts_orphans = system().adopt_orphans().map_err(cannot_start)?;
-    let group = spawn(&start.command, stdin).map_err(cannot_start)?;
+    let adopts_orphans = adopt_orphans();
+    let group = spawn(&start.command, stdin).map_err(|e| Failure::error(format!("cannot start the command: {e}")))?;
     channel.send(&Report::WantsTerminal(group.as_raw_nonzero().get())).await;
     let mut guardian = Guardian {
         channel,
