@@ -11,6 +11,7 @@ use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, PollTimeout, poll},
 };
+use rustix::fs::{FileType, fstat};
 use tokio::sync::oneshot;
 
 use super::{
@@ -42,7 +43,7 @@ pub(crate) fn announce(print: impl FnOnce() -> Result<(), Failure> + Send + 'sta
     }
 }
 
-/// Completes when the other end of a pipe, socket or terminal is closed; never for a file.
+/// Completes when the other end of a pipe is closed, and on Linux that of a socket or terminal; never for a file.
 async fn closed(output: impl AsFd + Send + 'static) {
     let (sender, closed) = oneshot::channel();
     let wait = move || {
@@ -59,9 +60,12 @@ async fn closed(output: impl AsFd + Send + 'static) {
 
 /// Waits until the other end is closed. Returns false if the system cannot report that.
 fn hangs_up(output: impl AsFd) -> bool {
+    // Linux reports a hang-up unasked, but macOS does not. Only a pipe is asked, because macOS also reports a hang-up for
+    // a socket whose other end has merely stopped sending.
+    let is_pipe = fstat(&output).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
+    let events = if is_pipe { PollFlags::POLLHUP } else { PollFlags::empty() };
     loop {
-        // No event is requested: the system reports errors and hang-ups in any case.
-        let mut files = [PollFd::new(output.as_fd(), PollFlags::empty())];
+        let mut files = [PollFd::new(output.as_fd(), events)];
         match poll(&mut files, PollTimeout::NONE) {
             // macOS reports POLLNVAL for a device that it cannot poll.
             Ok(_) => {
@@ -75,7 +79,7 @@ fn hangs_up(output: impl AsFd) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{io::Read, io::Write, time::Duration};
+    use std::{io::Read, io::Write, net::Shutdown, os::unix::net::UnixStream, time::Duration};
 
     use tokio::time::timeout;
 
@@ -109,6 +113,13 @@ mod tests {
         writer.write_all(&[7; 4096]).unwrap();
         drop(reader);
         timeout(SOON, leaving).await.expect("the reader has left");
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_has_stopped_sending_is_still_a_reader() {
+        let (reader, writer) = UnixStream::pair().unwrap();
+        reader.shutdown(Shutdown::Write).unwrap();
+        assert!(timeout(NOT_YET, closed(writer)).await.is_err());
     }
 
     #[tokio::test]
