@@ -17,9 +17,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quinn::{AckFrequencyConfig, ClientConfig, Endpoint, ServerConfig, TransportConfig};
+use quinn::{
+    AckFrequencyConfig, ClientConfig, Endpoint, ServerConfig, TransportConfig,
+    crypto::rustls::{QuicClientConfig, QuicServerConfig},
+};
+use rustls::version::TLS13;
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use tokio::{runtime::Builder, time::sleep};
+use wardlock_link::internal::crypto_provider;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -38,11 +43,19 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 fn main() -> Result<()> {
     let made = rcgen::generate_simple_self_signed(["echo".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let mut server = ServerConfig::with_single_cert(vec![made.cert.der().clone()], key.into())?;
+    let tls = rustls::ServerConfig::builder_with_provider(crypto_provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_no_client_auth()
+        .with_single_cert(vec![made.cert.der().clone()], key.into())?;
+    let mut server = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     server.transport_config(transport());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.cert.der().clone())?;
-    let mut client = ClientConfig::with_root_certificates(Arc::new(roots))?;
+    let tls = rustls::ClientConfig::builder_with_provider(crypto_provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let mut client = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
     client.transport_config(transport());
 
     let mut servers = Vec::new();

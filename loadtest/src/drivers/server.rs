@@ -17,11 +17,12 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
-    rustls::{ClientConfig, RootCertStore, crypto::ring, pki_types::ServerName},
+    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
 };
 use tokio_util::either::Either;
 use wardlock_client::internal::split_host_port;
 use wardlock_link::{
+    internal::crypto_provider,
     race::{NEXT_ADDRESS_DELAY, first_success},
     tls::{Identity, read_certificates},
 };
@@ -169,7 +170,7 @@ fn connector(certs: Option<&Path>) -> anyhow::Result<TlsConnector> {
     let mut roots = RootCertStore::empty();
     let pem = read_text(&dir.join("ca.pem"), 1 << 20).context("--certs")?;
     roots.add_parsable_certificates(read_certificates("ca.pem", pem.as_bytes()).context("--certs")?);
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(crypto_provider());
     let config = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
     Ok(Arc::new(config).into())
 }

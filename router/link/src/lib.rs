@@ -51,6 +51,7 @@ pub mod internal {
         __released_methods as released_methods,
         log_queue::internal::write_log_on_this_thread,
         sockets::{bind_tcp, bind_udp},
+        tls::provider::provider as crypto_provider,
         transport::{CallError, CallResult, PendingReply},
         wakeups::signal::Signal,
     };

@@ -27,6 +27,7 @@ mod fresh;
 mod names;
 mod peers;
 mod pem;
+pub(crate) mod provider;
 mod trust;
 mod verify;
 
@@ -37,7 +38,7 @@ use std::{
     time::Duration,
 };
 
-use rustls::{ClientConfig, ServerConfig, crypto::CryptoProvider};
+use rustls::{ClientConfig, NamedGroup, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
@@ -48,6 +49,7 @@ pub use names::holder;
 pub use names::{CLIENT_NAME, NameError, SEED_NAME, client_identity, is_client_name, node_name, peer_node};
 pub use peers::PeerCertificate;
 pub use pem::{read_certificates, read_private_key};
+use provider::provider;
 
 /// The name of the protocol's first level in the TLS handshake.
 pub const ALPN: &[u8] = b"wardlock/1";
@@ -184,7 +186,16 @@ impl Identity {
     /// [`SEED_NAME`], it can be any node. The configuration has the current certificates, and does not change with the
     /// files.
     pub fn client_config(&self, alpn: &[&[u8]]) -> Result<ClientConfig, TlsError> {
-        self.credentials().client_config(alpn)
+        self.credentials().client_config(alpn, provider())
+    }
+
+    /// Like [`Identity::client_config`], but without P-384, which doubles a node's CPU time for a handshake. A server with
+    /// rustls 0.23.49 selects P-384 whenever both sides have it, whatever their order is. QUIC connections can do without
+    /// it, because they end at a node. Over TCP, the server may be a load balancer that has no other key exchange.
+    pub(crate) fn quic_client_config(&self) -> Result<ClientConfig, TlsError> {
+        let mut provider = provider();
+        Arc::make_mut(&mut provider).kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+        self.credentials().client_config(&PROTOCOLS, provider)
     }
 
     /// Derives a secret for `purpose`. It is the same after each start with the same key, and does not reveal the
@@ -261,10 +272,6 @@ impl Renewals {
             std::future::pending().await
         }
     }
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_rustls::TlsConnector;
+use wardlock_link::internal::crypto_provider;
 
 use super::{later::retry_after, race, target::Target};
 use crate::open_files;
@@ -96,8 +97,7 @@ impl Roots {
         if roots.add_parsable_certificates(certificates).0 == 0 {
             return Err(RootsError::Empty(name()));
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
+        let config = ClientConfig::builder_with_provider(crypto_provider())
             // Targets are servers of other operators, and many support only TLS 1.2.
             .with_protocol_versions(&[&TLS13, &TLS12])?
             .with_root_certificates(roots)

@@ -5,17 +5,15 @@
 use std::{
     fs,
     path::Path,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::{
-    ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, client::WantsClientCert, crypto::ring::default_provider,
-};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, client::WantsClientCert};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
+use wardlock_link::internal::crypto_provider;
 use wardlock_placement::NodeId;
 use wardlock_router::tls::{Identity, node_name};
 
@@ -93,7 +91,7 @@ impl Authority {
     pub(crate) fn client_config(&self) -> ConfigBuilder<ClientConfig, WantsClientCert> {
         let mut roots = RootCertStore::empty();
         roots.add(self.cert()).unwrap();
-        ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots)
@@ -102,7 +100,7 @@ impl Authority {
     /// The settings of a server of this name.
     pub(crate) fn server_config(&self, name: &str) -> ServerConfig {
         let (chain, key) = self.issue(name);
-        ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        ServerConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -5,7 +5,6 @@ use std::{path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use rustls::{
     ServerConfig,
-    crypto::ring::default_provider,
     version::{TLS12, TLS13},
 };
 use tokio::{
@@ -15,6 +14,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
+use wardlock_link::internal::crypto_provider;
 use wardlock_router::webhook::{Headers, Origin, PostError, Roots, Targets, WebhookClient};
 
 use crate::authority::Authority;
@@ -107,7 +107,7 @@ async fn a_target_may_use_tls_1_2() {
     let authority = Authority::new();
     let (chain, key) = authority.issue("localhost");
     for version in [&TLS12, &TLS13] {
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_no_client_auth()

@@ -15,7 +15,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use serde_json::{Value, json};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::process;
+use crate::{process, provider::provider};
 
 pub(crate) struct Certs {
     /// The directories for clients, as scripts see them in `$certs`.
@@ -58,10 +58,9 @@ impl Certs {
 }
 
 fn acceptor(directory: &Path) -> Result<TlsAcceptor> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(directory)?, provider.clone()).build()?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(directory)?, provider()).build()?;
     let chain = CertificateDer::pem_file_iter(directory.join("node-1.pem"))?.collect::<Result<_, _>>()?;
-    let config = ServerConfig::builder_with_provider(provider)
+    let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, PrivateKeyDer::from_pem_file(directory.join("node-1.key"))?)?;
@@ -71,7 +70,7 @@ fn acceptor(directory: &Path) -> Result<TlsAcceptor> {
 /// Returns a TLS client with the CA and the client certificate in a directory.
 pub(crate) fn connector(directory: &Path) -> Result<TlsConnector> {
     let chain = CertificateDer::pem_file_iter(directory.join("client.pem"))?.collect::<Result<_, _>>()?;
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots(directory)?)
         .with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(directory.join("client.key"))?)?;

@@ -15,6 +15,9 @@ mod failure;
 mod mistakes;
 mod outcome;
 mod process;
+#[path = "../../../link/src/tls/provider.rs"]
+#[expect(unreachable_pub, reason = "the file belongs to a library")]
+mod provider;
 mod proxy;
 mod rates;
 mod run;

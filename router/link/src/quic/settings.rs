@@ -99,7 +99,7 @@ fn server_crypto(identity: &Identity) -> Result<Arc<QuicServerConfig>, TlsError>
 }
 
 pub(super) fn client(identity: &Identity, config: &LinkConfig) -> Result<ClientConfig, TlsError> {
-    let tls = QuicClientConfig::try_from(identity.client_config(&PROTOCOLS)?)
+    let tls = QuicClientConfig::try_from(identity.quic_client_config()?)
         .map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut client = ClientConfig::new(Arc::new(tls));
     client.transport_config(transport(config, NODE_WINDOW)?);

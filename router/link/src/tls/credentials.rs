@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier},
+    crypto::CryptoProvider,
     server::WebPkiClientVerifier,
     sign::CertifiedKey,
     version::TLS13,
@@ -145,7 +146,7 @@ impl Credentials {
         if old.signer.is_some() {
             self.trust(&self.chain, KeyUsage::client_auth(), now).map_err(TlsError::Unusable)?;
         }
-        self.client_config(&[])?;
+        self.client_config(&[], provider())?;
         self.server_config(&[], true).map(drop)
     }
 
@@ -169,11 +170,15 @@ impl Credentials {
     }
 
     /// See [`Identity::client_config`](super::Identity::client_config).
-    pub(super) fn client_config(&self, alpn: &[&[u8]]) -> Result<ClientConfig, TlsError> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots(&self.authorities)?, provider())
+    pub(super) fn client_config(
+        &self,
+        alpn: &[&[u8]],
+        provider: Arc<CryptoProvider>,
+    ) -> Result<ClientConfig, TlsError> {
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots(&self.authorities)?, Arc::clone(&provider))
             .build()
             .map_err(|error| TlsError::Unusable(error.to_string()))?;
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyNode(verifier)))

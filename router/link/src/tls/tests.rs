@@ -1,8 +1,9 @@
-//! Tests of files that are replaced one after another.
+//! Tests of handshakes, and of files that are replaced one after another.
 
 use std::{fs, path::Path, time::SystemTime};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use rustls::{ClientConnection, ServerConnection, crypto::ring::kx_group};
 use wardlock_placement::NodeId;
 
 use super::*;
@@ -40,6 +41,57 @@ fn renews(identity: &Identity) -> bool {
     let before = identity.credentials();
     identity.0.take_renewed();
     !Arc::ptr_eq(&before, &identity.credentials())
+}
+
+/// Connects a client to node 1. Returns the key exchange, or the reason for which the node refuses the client.
+fn handshake(client: ClientConfig, node: &Identity) -> Result<NamedGroup, rustls::Error> {
+    let mut client = ClientConnection::new(Arc::new(client), "node-1.wardlock".try_into().unwrap()).unwrap();
+    let mut server = ServerConnection::new(Arc::new(node.server_config(&[]).unwrap())).unwrap();
+    while server.is_handshaking() {
+        let (mut there, mut back) = (Vec::new(), Vec::new());
+        assert!(client.write_tls(&mut there).unwrap() > 0, "the handshake is stuck");
+        server.read_tls(&mut &there[..]).unwrap();
+        server.process_new_packets()?;
+        if server.write_tls(&mut back).unwrap() > 0 {
+            client.read_tls(&mut &back[..]).unwrap();
+            client.process_new_packets().unwrap();
+        }
+    }
+    Ok(server.negotiated_key_exchange_group().unwrap().name())
+}
+
+fn node_1() -> Identity {
+    let authority = Authority::new("nodes", 100);
+    let (certificate, key) = authority.issue("node-1.wardlock", 10);
+    Identity::from_pem(authority.0.pem().as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap()
+}
+
+#[test]
+fn quic_negotiates_x25519_with_any_version_of_rustls() {
+    let node = node_1();
+    let client = node.quic_client_config().unwrap();
+    let offered = &client.crypto_provider().kx_groups;
+    assert!(offered.iter().all(|group| group.name() != NamedGroup::secp384r1), "rustls 0.23.49 would select P-384");
+    assert_eq!(handshake(client, &node), Ok(NamedGroup::X25519));
+}
+
+/// This fails with rustls 0.23.49, so that the lock file does not get that version unnoticed.
+#[test]
+fn tcp_negotiates_x25519_with_the_locked_version_of_rustls() {
+    let node = node_1();
+    let negotiated = handshake(node.client_config(&[]).unwrap(), &node);
+    assert_eq!(negotiated, Ok(NamedGroup::X25519), "gateways would spend more CPU time on each new connection");
+}
+
+#[test]
+fn a_client_with_a_single_key_exchange_is_accepted() {
+    let node = node_1();
+    for group in [kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1] {
+        let mut provider = provider();
+        Arc::make_mut(&mut provider).kx_groups = vec![group];
+        let client = node.credentials().client_config(&[], provider).unwrap();
+        assert_eq!(handshake(client, &node), Ok(group.name()));
+    }
 }
 
 #[test]
@@ -174,21 +226,7 @@ fn only_the_nodes_authority_makes_nodes() {
     let is_accepted = |authority: &Authority, name: &str| {
         let (certificate, key) = authority.issue(name, 10);
         let peer = Identity::from_pem(of_nodes.0.pem().as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
-        let dialed = "node-1.wardlock".try_into().unwrap();
-        let mut client = rustls::ClientConnection::new(Arc::new(peer.client_config(&[]).unwrap()), dialed).unwrap();
-        let mut server = rustls::ServerConnection::new(Arc::new(node.server_config(&[]).unwrap())).unwrap();
-        (0..2).all(|_| {
-            let (mut there, mut back) = (Vec::new(), Vec::new());
-            client.write_tls(&mut there).unwrap();
-            server.read_tls(&mut &there[..]).unwrap();
-            let is_well = server.process_new_packets().is_ok();
-            server.write_tls(&mut back).unwrap();
-            if is_well && !back.is_empty() {
-                client.read_tls(&mut &back[..]).unwrap();
-                client.process_new_packets().unwrap();
-            }
-            is_well
-        }) && !server.is_handshaking()
+        handshake(peer.client_config(&[]).unwrap(), &node).is_ok()
     };
     assert!(!is_accepted(&of_clients, "a.client.wardlock"));
     write(dir.path(), CLIENT_AUTHORITIES, &of_clients.0.pem());

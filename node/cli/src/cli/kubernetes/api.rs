@@ -9,7 +9,7 @@ use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
-use wardlock_link::tls::read_certificates;
+use wardlock_link::{internal::crypto_provider, tls::read_certificates};
 
 use crate::{
     cli::text_file,
@@ -72,7 +72,7 @@ impl Api {
         roots.add_parsable_certificates(
             read_certificates("ca.crt", file("ca.crt")?.as_bytes()).map_err(Failure::error)?,
         );
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let tls = ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(Failure::error)?
             .with_root_certificates(roots)

@@ -12,7 +12,7 @@ use hickory_proto::{
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde_json::json;
-use wardlock_link::tls::Identity;
+use wardlock_link::{internal::crypto_provider, tls::Identity};
 use wardlock_router::http::{Gateway, GatewayInfo, MutualTls, ServerConfig, serve};
 
 use super::*;
@@ -21,7 +21,7 @@ use crate::support::{exchange, free_port, wait_until};
 fn tls(port: u16, certs: &std::path::Path, shows_certificate: bool) -> impl Read + Write + use<> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certs.join("ca.pem")).unwrap()).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = rustls::ClientConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let config = match shows_certificate {
         true => {

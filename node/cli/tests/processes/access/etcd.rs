@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use tokio_rustls::TlsConnector;
-use wardlock_link::tls::Identity;
+use wardlock_link::{internal::crypto_provider, tls::Identity};
 use wardlock_router::{
     front::Front,
     http::{Gateway, GatewayInfo, MutualTls, ServerConfig},
@@ -16,7 +16,7 @@ use super::*;
 async fn connect(port: u16, certs: &Path, shows_certificate: bool) -> Channel {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certs.join("ca.pem")).unwrap()).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = rustls::ClientConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let chain = vec![CertificateDer::from_pem_file(certs.join("client.pem")).unwrap()];
     let mut config = match shows_certificate {

@@ -6,7 +6,7 @@ use rustls::{
     ClientConnection, StreamOwned,
     pki_types::{CertificateDer, pem::PemObject},
 };
-use wardlock_link::tls::Identity;
+use wardlock_link::{internal::crypto_provider, tls::Identity};
 use wardlock_router::{
     http::{Gateway, GatewayInfo, MutualTls, ServerConfig},
     redis::Server,
@@ -18,7 +18,7 @@ use crate::{redis::Redis, support::wait_until};
 fn connect(port: u16, certs: &Path, shows_certificate: bool) -> Redis<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certs.join("ca.pem")).unwrap()).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = rustls::ClientConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let config = match shows_certificate {
         true => {
