@@ -46,7 +46,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader, Lines},
@@ -75,8 +75,6 @@ const READY: Duration = Duration::from_secs(90);
 const DRAIN: Duration = Duration::from_secs(30);
 /// The number of last lines of stderr that are kept for error messages.
 const LAST_ERRORS: usize = 20;
-/// The type that `statfs` returns for a file system in memory.
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 /// The `wardlock` binary, the place for the data, and the emulated delays.
 #[derive(clap::Args, Clone, Debug, Default)]
@@ -121,6 +119,7 @@ impl Cluster {
     /// If there is no program, or the cluster does not start; with the output of `wardlock dev`. On a signal, after
     /// the cluster has ended.
     pub(crate) async fn start(local: &Local, nodes: u32, shards: u32) -> anyhow::Result<Cluster> {
+        ensure_linux()?;
         if local.delays != Delays::default() {
             let mut cluster =
                 Cluster::start_apart(local, Setup { nodes, shards, gateways: true, ..Setup::default() }).await?;
@@ -226,7 +225,7 @@ impl Cluster {
     /// Warns if the data is in memory, where a disk's latency is missing in all figures.
     fn warn_if_in_memory(&self) {
         let data_dir = self.data.path();
-        if rustix::fs::statfs(data_dir).is_ok_and(|data_dir| data_dir.f_type == TMPFS) {
+        if is_in_memory(data_dir) {
             let data_dir = data_dir.display();
             eprintln!(
                 "note: {data_dir} is in memory, where fsync costs nothing; use a --data-dir on a disk for realistic \
@@ -374,6 +373,22 @@ impl Cluster {
             node.wait().await;
         }
     }
+}
+
+/// Fails on other systems than Linux, because only `/proc` tells whether a node still runs.
+fn ensure_linux() -> anyhow::Result<()> {
+    ensure!(
+        cfg!(target_os = "linux"),
+        "this command starts servers on this machine, which needs Linux; `run` and `ramp` can measure a cluster that is \
+         already running"
+    );
+    Ok(())
+}
+
+/// Whether a directory is on a tmpfs.
+fn is_in_memory(dir: &Path) -> bool {
+    // This is `TMPFS_MAGIC`, whose type depends on the system.
+    rustix::fs::statfs(dir).is_ok_and(|file_system| file_system.f_type == 0x0102_1994)
 }
 
 /// Creates a data directory in `parent`, or in the temporary directory.

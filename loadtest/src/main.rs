@@ -48,6 +48,9 @@ Did it get worse?                 wardlock-loadtest compare a.json b.json --fail
 Is one generator too small?       wardlock-loadtest merge one.json two.json
 How much headroom do I have?      wardlock-loadtest headroom --ramp ramp.json
 What should I buy?                wardlock-loadtest plan --ramp ramp.json --rate 100K";
+const WITHOUT_LINUX: &str = "\
+note: the servers' CPU time and memory, and this machine's CPU model and memory, are measured only on Linux. Here the \
+timer of a paced load also has a resolution of only 1 ms, which adds to the latencies.";
 /// The number of commands for users. The others test Wardlock itself.
 const USER_COMMANDS: usize = 8;
 
@@ -148,6 +151,9 @@ fn command_line() -> clap::Command {
 fn main() -> ExitCode {
     let parsed = Arguments::from_arg_matches(&command_line().get_matches());
     let Arguments { command } = parsed.unwrap_or_else(|error| error.exit());
+    if !cfg!(target_os = "linux") && matches!(command, Command::Run(_) | Command::Ramp(_) | Command::Fleet(_)) {
+        eprintln!("{WITHOUT_LINUX}");
+    }
     // For these commands, 1 is an answer.
     let failure = if matches!(command, Command::Headroom(_) | Command::Plan(_)) { 2 } else { 1 };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

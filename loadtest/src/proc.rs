@@ -1,18 +1,21 @@
 //! Reads figures of processes and of this machine from `/proc`.
 //!
-//! A figure may be unknown, for example for another user's process. Then it is `None` or empty, and the results that
-//! need it are left out.
+//! A figure may be unknown, for example for another user's process, or on another system than Linux. Then it is `None` or
+//! empty, and the results that need it are left out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs::{self, DirEntry},
+    path::{Path, PathBuf},
     time::Duration,
 };
 
-use procfs::{
-    CpuInfo, Current, CurrentSI, KernelStats, Meminfo,
-    net::{self, TcpState},
-    process::{FDTarget, Process, Stat, all_processes},
+use procfs_core::{
+    CpuInfo, ExplicitSystemInfo, FromRead, FromReadSI, KernelStats, Meminfo,
+    net::{TcpNetEntries, TcpState, UdpNetEntries},
+    process::{Stat, Status},
 };
+use rustix::param::{clock_ticks_per_second, page_size};
 use serde::Serialize;
 
 use crate::report::Env;
@@ -37,17 +40,17 @@ pub(crate) fn listeners<'a>(transport: Transport, addresses: impl Iterator<Item 
 
 fn owners(transport: Transport, ports: &BTreeSet<u16>) -> Vec<u32> {
     let inodes: BTreeSet<u64> = match transport {
-        Transport::Udp => [net::udp(), net::udp6()]
+        Transport::Udp => ["/proc/net/udp", "/proc/net/udp6"]
             .into_iter()
-            .flatten()
-            .flatten()
+            .filter_map(parse)
+            .flat_map(|UdpNetEntries(sockets)| sockets)
             .filter(|socket| ports.contains(&socket.local_address.port()))
             .map(|socket| socket.inode)
             .collect(),
-        Transport::Tcp => [net::tcp(), net::tcp6()]
+        Transport::Tcp => ["/proc/net/tcp", "/proc/net/tcp6"]
             .into_iter()
-            .flatten()
-            .flatten()
+            .filter_map(parse)
+            .flat_map(|TcpNetEntries(sockets)| sockets)
             .filter(|socket| socket.state == TcpState::Listen && ports.contains(&socket.local_address.port()))
             .map(|socket| socket.inode)
             .collect(),
@@ -55,31 +58,49 @@ fn owners(transport: Transport, ports: &BTreeSet<u16>) -> Vec<u32> {
     if inodes.is_empty() {
         return Vec::new();
     }
-    let owns = |process: &Process| {
-        let mut files = process.fd().into_iter().flatten().flatten();
-        files.any(|file| matches!(file.target, FDTarget::Socket(inode) if inodes.contains(&inode)))
+    let links: BTreeSet<PathBuf> = inodes.iter().map(|inode| format!("socket:[{inode}]").into()).collect();
+    let owns = |pid: &u32| {
+        let mut files = entries(format!("/proc/{pid}/fd"));
+        files.any(|file| fs::read_link(file.path()).is_ok_and(|link| links.contains(&link)))
     };
-    all_processes().into_iter().flatten().flatten().filter(owns).map(|process| process.pid.cast_unsigned()).collect()
+    entries("/proc").filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(owns).collect()
 }
 
-fn process(pid: u32) -> Option<Process> {
-    Process::new(pid.try_into().ok()?).ok()
+/// Returns the entries of a directory, or none if it cannot be read.
+fn entries(dir: impl AsRef<Path>) -> impl Iterator<Item = DirEntry> {
+    fs::read_dir(dir).into_iter().flatten().flatten()
+}
+
+/// Parses a file whose format or units depend on the machine.
+fn parse<T: FromReadSI>(path: &str) -> Option<T> {
+    let machine = ExplicitSystemInfo {
+        // No figure here is a time of day.
+        boot_time_secs: 0,
+        ticks_per_second: clock_ticks_per_second(),
+        page_size: page_size() as u64,
+        is_little_endian: cfg!(target_endian = "little"),
+    };
+    T::from_file(path, &machine).ok()
+}
+
+fn stat(pid: u32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
 /// Returns the start time of a process in ticks since boot, or `None` if it has ended, even if it is not reaped yet.
 pub(crate) fn start_time(pid: u32) -> Option<u64> {
-    let stat = process(pid)?.stat().ok()?;
+    let stat = stat(pid)?;
     (!matches!(stat.state, 'Z' | 'X')).then_some(stat.starttime)
 }
 
 /// Returns the total CPU time of these processes, or `None` if one cannot be read or there are none.
 pub(crate) fn cpu(pids: &[u32]) -> Option<Duration> {
-    let times = pids.iter().map(|pid| Some(cpu_time(&process(*pid)?.stat().ok()?)));
+    let times = pids.iter().map(|pid| Some(cpu_time(&stat(*pid)?)));
     times.sum::<Option<Duration>>().filter(|_| !pids.is_empty())
 }
 
 fn cpu_time(stat: &Stat) -> Duration {
-    Duration::from_micros((stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second())
+    Duration::from_micros((stat.utime + stat.stime) * 1_000_000 / clock_ticks_per_second())
 }
 
 /// A thread, and its CPU time.
@@ -97,12 +118,12 @@ pub(crate) struct Threads(BTreeMap<u32, Thread>);
 impl Threads {
     pub(crate) fn of(pids: &[u32]) -> Threads {
         let threads = |&pid: &u32| {
-            let stats = process(pid)?.tasks().ok()?.flat_map(|task| task?.stat());
-            Some(stats.map(move |stat| {
+            let stats = entries(format!("/proc/{pid}/task")).flat_map(|task| Stat::from_file(task.path().join("stat")));
+            stats.map(move |stat| {
                 (stat.pid.cast_unsigned(), Thread { process: pid, cpu: cpu_time(&stat), name: stat.comm })
-            }))
+            })
         };
-        Threads(pids.iter().filter_map(threads).flatten().collect())
+        Threads(pids.iter().flat_map(threads).collect())
     }
 
     /// Returns the threads that have worked since an earlier moment, with the time since then, the busiest first.
@@ -141,7 +162,7 @@ pub(crate) struct MachineUse {
 
 impl MachineTime {
     pub(crate) fn now() -> Option<MachineTime> {
-        let time = KernelStats::current().ok()?.total;
+        let time = parse::<KernelStats>("/proc/stat")?.total;
         // `user` and `nice` include the time of guests.
         let busy = time.user + time.nice + time.system + time.irq? + time.softirq?;
         Some(MachineTime { busy, stolen: time.steal?, idle: time.idle + time.iowait? })
@@ -158,24 +179,24 @@ impl MachineTime {
 
 /// Returns the largest resident memory of these processes, in bytes.
 pub(crate) fn memory(pids: &[u32]) -> Option<u64> {
-    pids.iter().filter_map(|pid| Some(process(*pid)?.status().ok()?.vmrss? * 1024)).max()
+    pids.iter().filter_map(|pid| Some(Status::from_file(format!("/proc/{pid}/status")).ok()?.vmrss? * 1024)).max()
 }
 
 /// Describes this machine, and the current time.
 pub(crate) fn env() -> Env {
-    let cpus = CpuInfo::current().ok();
+    let cpus = CpuInfo::from_file("/proc/cpuinfo").ok();
     Env {
         started_at: humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cpu: cpus.as_ref().and_then(|cpus| cpus.model_name(0)).unwrap_or("unknown").to_owned(),
         cores: std::thread::available_parallelism().map_or(0, |cores| u32::try_from(cores.get()).unwrap_or(0)),
         kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
-        memory_bytes: Meminfo::current().map_or(0, |memory| memory.mem_total),
+        memory_bytes: Meminfo::from_file("/proc/meminfo").map_or(0, |memory| memory.mem_total),
         ..Env::default()
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

@@ -1,5 +1,7 @@
 //! Runs the commands that start clusters, and checks their results and that no process is left.
 
+#![cfg(target_os = "linux")]
+
 use std::{
     fs,
     path::{Path, PathBuf},

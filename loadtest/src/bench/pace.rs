@@ -1,17 +1,17 @@
 //! Computes when operations are due, and hands them out on time.
 //!
 //! The task sleeps until the next operation is due, but at least half a millisecond. So at high rates each wake-up
-//! hands out several operations. It uses the kernel's timers, because those of the runtime have a resolution of only a
-//! millisecond.
+//! hands out several operations. On Linux it uses the kernel's timers, because those of the runtime have a resolution of
+//! only a millisecond.
 
-use std::{
-    os::fd::OwnedFd,
-    time::{Duration, Instant},
-};
+#[cfg_attr(not(target_os = "linux"), path = "pace/portable_timer.rs")]
+mod timer;
 
-use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
-use tokio::{io::unix::AsyncFd, sync::watch};
+use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
+
+use self::timer::Timer;
 use super::pool::Pool;
 use crate::bench::workload::{FastRng, Schedule};
 
@@ -95,35 +95,6 @@ pub(crate) async fn pace(
         dropped(pool.offer(arrivals.until(now.min(end - Duration::from_nanos(1)))));
         if now >= end {
             return Ok(lateness);
-        }
-    }
-}
-
-/// A timer of the kernel.
-struct Timer(AsyncFd<OwnedFd>);
-
-impl Timer {
-    #[expect(deprecated, reason = "the timer owns its descriptor, so the descriptor stays open as long as needed")]
-    fn new() -> anyhow::Result<Timer> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        Ok(Timer(AsyncFd::new(rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)?)?))
-    }
-
-    async fn sleep(&self, length: Duration) -> anyhow::Result<()> {
-        // Zero would disarm the timer.
-        let length = length.max(Duration::from_nanos(1));
-        let once = Itimerspec {
-            it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
-            it_value: Timespec { tv_sec: i64::try_from(length.as_secs())?, tv_nsec: i64::from(length.subsec_nanos()) },
-        };
-        rustix::time::timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::empty(), &once)?;
-        loop {
-            let mut ready = self.0.readable().await?;
-            let mut fired = [0; 8];
-            match ready.try_io(|timer| Ok(rustix::io::read(timer.get_ref(), &mut fired)?)) {
-                Ok(read) => return read.map(|_| ()).map_err(Into::into),
-                Err(_would_block) => {}
-            }
         }
     }
 }

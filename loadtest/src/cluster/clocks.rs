@@ -15,6 +15,12 @@ use crate::bench::workload::FastRng;
 const AHEAD: u64 = 30 * 86_400;
 /// The least value of a clock that is behind, in seconds.
 const RUN: i64 = 10;
+/// The clocks that a time namespace shifts.
+const CLOCKS: &[ClockId] = &[
+    ClockId::Monotonic,
+    #[cfg(target_os = "linux")]
+    ClockId::Boottime,
+];
 
 /// Returns an error with the reason if this machine does not allow it.
 pub(super) fn available() -> anyhow::Result<()> {
@@ -28,7 +34,7 @@ pub(super) fn available() -> anyhow::Result<()> {
 /// Draws an offset from the machine's clock, in seconds. Half of the offsets are negative.
 pub(super) fn some(rng: &mut FastRng) -> i64 {
     let clock_time = |clock| clock_gettime(clock).tv_sec;
-    let behind = clock_time(ClockId::Boottime).min(clock_time(ClockId::Monotonic)) - RUN;
+    let behind = CLOCKS.iter().copied().map(clock_time).min().unwrap_or_default() - RUN;
     match u64::try_from(behind) {
         Ok(behind @ 1..) if rng.percent(50.0) => -(rng.below(behind) as i64),
         _ => rng.below(AHEAD) as i64,
@@ -44,7 +50,7 @@ fn arguments(ahead: i64) -> [String; 3] {
     ["--time".to_owned(), format!("--boottime={ahead}"), format!("--monotonic={ahead}")]
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

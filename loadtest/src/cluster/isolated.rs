@@ -142,6 +142,7 @@ impl Cluster {
     /// If there is no program, or the cluster does not start or become healthy. On a signal, after the cluster has
     /// ended.
     pub(crate) async fn start_apart(local: &Local, setup: Setup) -> anyhow::Result<Cluster> {
+        super::ensure_linux()?;
         let Setup { nodes, shards, nice, seed, .. } = setup;
         let program = program::find(local.wardlock.as_deref())?;
         let old = setup.old.as_deref().map(program::old).transpose()?;

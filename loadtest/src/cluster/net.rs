@@ -303,6 +303,7 @@ async fn answer(
 /// Sends each delayed datagram when it is due. Datagrams that are due together keep their order.
 /// It has a thread of its own, because tokio's timers round up to a millisecond.
 fn deliver_late(queue: &mpsc::Receiver<Late>, shared: &Shared) {
+    #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_current_timer_slack(std::num::NonZero::new(1_000));
     let mut waiting: BTreeMap<(Instant, u64), Late> = BTreeMap::new();
     for number in 0.. {

@@ -156,7 +156,7 @@ pub(super) fn without_settings(command: &mut Command) {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

@@ -31,8 +31,6 @@ mod zookeeper;
 
 /// How long a member may take until it answers.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The `f_type` of a file system in memory.
-const TMPFS: i64 = 0x0102_1994;
 
 const EXAMPLE: &str = "\
 Example: the same load on all of them, one after the other
@@ -89,6 +87,7 @@ struct Member {
 }
 
 pub(crate) fn run(options: &PeersArgs) -> anyhow::Result<()> {
+    super::ensure_linux()?;
     let dir = directory(options.dir.as_deref())?;
     let done = match &options.command {
         Verb::Up { which } => up(&dir, *which),
@@ -112,9 +111,8 @@ fn directory(given: Option<&Path>) -> anyhow::Result<PathBuf> {
 
 fn up(dir: &Path, which: Which) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("{} cannot be created", dir.display()))?;
-    let kind = rustix::fs::statfs(dir).with_context(|| format!("{} cannot be examined", dir.display()))?.f_type;
     ensure!(
-        kind != TMPFS,
+        !super::is_in_memory(dir),
         "{} is in memory, where fsync costs nothing: choose a directory on a disk with --data-dir DIR",
         dir.display()
     );

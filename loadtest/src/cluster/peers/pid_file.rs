@@ -153,7 +153,7 @@ impl fmt::Display for PidFile {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

@@ -6,6 +6,9 @@
 //! They must pass on a busy machine. So they wait for conditions, with [`support::TIMEOUT`] as the limit, and leave upper
 //! bounds on times to `node/tests/cluster`, whose clock is simulated.
 
+// The tests observe processes in `/proc`, and use tools that only Linux has.
+#![cfg(target_os = "linux")]
+
 mod access;
 mod api_contract;
 mod api_extensions;

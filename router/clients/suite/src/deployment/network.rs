@@ -9,17 +9,9 @@
 //! no route to the routers, so only translated packets are answered. No namespace has a name or a link to the machine's
 //! network: each ends with its last process, however the suite exits.
 
-use std::{
-    ffi::OsStr,
-    fs::{self, File},
-    net::Ipv4Addr,
-    os::fd::AsFd,
-    path::PathBuf,
-    time::Duration,
-};
+use std::{ffi::OsStr, fs, net::Ipv4Addr, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::{process::Command, time::sleep};
 
 use crate::process::{self, Process, START_TIMEOUT, retry};
@@ -67,7 +59,7 @@ impl Network {
     /// sockets and processes are in that namespace.
     pub(super) async fn enter() -> Result<Network> {
         let namespace = Namespace::create().await?;
-        move_into_link_name_space(File::open(namespace.path())?.as_fd(), Some(LinkNameSpaceType::Network))?;
+        namespace.enter()?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         ip(process::command("ip"), "link set lo up").await?;
         for subnet in [Subnet::Nodes, Subnet::Routers] {
@@ -150,6 +142,21 @@ impl Namespace {
         })
         .await?;
         Ok(namespace)
+    }
+
+    /// Moves the calling thread into this namespace.
+    #[cfg(target_os = "linux")]
+    fn enter(&self) -> Result<()> {
+        use std::os::fd::AsFd;
+
+        use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+        Ok(move_into_link_name_space(fs::File::open(self.path())?.as_fd(), Some(LinkNameSpaceType::Network))?)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn enter(&self) -> Result<()> {
+        anyhow::bail!("network namespaces need Linux")
     }
 
     fn path(&self) -> PathBuf {
