@@ -13,7 +13,7 @@ use rustix::{
     process::{Signal, getpid, set_child_subreaper, set_parent_process_death_signal},
 };
 
-use super::System;
+use super::{Portable, System};
 
 pub(super) struct Linux;
 
@@ -76,14 +76,16 @@ impl System for Linux {
     }
 
     fn ignores(&self, signal: Signal) -> bool {
-        is_ignored(&fs::read_to_string("/proc/self/status").unwrap_or_default(), signal)
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        // The file of gVisor has no signal masks.
+        is_ignored(&status, signal).unwrap_or_else(|| Portable.ignores(signal))
     }
 }
 
-fn is_ignored(status: &str, signal: Signal) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    u32::try_from(signal.as_raw() - 1).is_ok_and(|bit| mask.checked_shr(bit).unwrap_or(0) & 1 == 1)
+fn is_ignored(status: &str, signal: Signal) -> Option<bool> {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let mask = u64::from_str_radix(mask.trim(), 16).ok()?;
+    Some(u32::try_from(signal.as_raw() - 1).is_ok_and(|bit| mask.checked_shr(bit).unwrap_or(0) & 1 == 1))
 }
 
 #[cfg(test)]
@@ -93,9 +95,9 @@ mod tests {
     #[test]
     fn ignored_signals_are_read_from_proc() {
         let status = "Name:\tx\nSigBlk:\t0000000000000002\nSigIgn:\t0000000000001001\n";
-        assert!(is_ignored(status, Signal::HUP) && is_ignored(status, Signal::PIPE));
-        assert!(!is_ignored(status, Signal::INT) && !is_ignored(status, Signal::TERM));
-        assert!(!is_ignored("", Signal::HUP));
+        assert_eq!([Signal::HUP, Signal::PIPE].map(|signal| is_ignored(status, signal)), [Some(true); 2]);
+        assert_eq!([Signal::INT, Signal::TERM].map(|signal| is_ignored(status, signal)), [Some(false); 2]);
+        assert_eq!(is_ignored("Name:\tx\n", Signal::HUP), None);
         // The standard library ignores PIPE in every program.
         assert!(Linux.ignores(Signal::PIPE));
     }
