@@ -1,4 +1,4 @@
-//! The clients of the gateways. Those on the socket follow the nine rules of `router/clients/README.md`, which the
+//! The clients of the gateways. Those on the socket follow the nine rules of `router/clients/RULES.md`, which the
 //! comments cite by number; the others follow Redlock or etcd's recipes. All compete for the same names, and each has
 //! its own drifting clock.
 //!

@@ -95,7 +95,7 @@ pub struct Keys {
     pub shards: Option<u32>,
 
     /// Number of worker threads for the shards. With 0 they share the thread of the network, which is fastest on a
-    /// small machine. Each shard uses one thread at most. [default: 0 with up to 3 cores, otherwise 2 fewer than the
+    /// small machine. Each shard uses one thread at most. [default: 0 with up to 3 cores, otherwise half of the
     /// cores, at most 8]
     #[arg(long, env = "WARDLOCK_THREADS", value_name = "COUNT")]
     pub threads: Option<usize>,
