@@ -23,6 +23,7 @@
 //! | `json` | a faster way to write the most frequent of them |
 
 pub mod backend;
+pub(crate) mod buffer;
 pub(crate) mod call;
 mod callers;
 pub(crate) mod capacity;

@@ -15,8 +15,9 @@ pub mod server;
 mod sites;
 pub(crate) mod socket;
 mod visitor;
+mod wake_filter;
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::ControlFlow};
 
 use axum_core::response::Response;
 use bytes::Bytes;
@@ -83,43 +84,55 @@ impl<B: Backend> Gateway<B> {
         self.handle_for(&Sites::default(), &Visitor::default(), request).await
     }
 
-    async fn handle_for<R>(&self, sites: &Sites, visitor: &Visitor, request: Request<R>) -> Response
+    // This is not an `async fn`, whose future would store the request twice.
+    fn handle_for<R>(&self, sites: &Sites, visitor: &Visitor, request: Request<R>) -> impl Future<Output = Response>
     where
         R: Body<Data = Bytes>,
     {
         let (head, body) = request.into_parts();
-        let route = match api::path::route(&head.method, head.uri.path()) {
-            Ok(route) if route == Route::FenceAuth || !sites::is_preflight(&head) => route,
-            Err(why) if !sites::is_preflight(&head) => {
-                return without_call(sites, visitor, &head, self.refuse(why.into()));
+        let mut unread = Some(body);
+        async move {
+            let route = match self.find_route(sites, &head) {
+                ControlFlow::Continue(route) => route,
+                ControlFlow::Break(response) => return without_call(sites, visitor, &head, response),
+            };
+            let mut credential = visitor.credential(&head.headers);
+            if route == Route::FenceAuth {
+                // The token belongs to the application that the proxy guards.
+                credential.bearer = None;
             }
-            _ => return without_call(sites, visitor, &head, self.preflight(sites, &head)),
-        };
-        let (label, mut credential) = (route.op(), visitor.credential(&head.headers));
-        if route == Route::FenceAuth {
-            // The token belongs to the application that the proxy guards.
-            credential.bearer = None;
-        }
-        let mut is_authenticated = false;
-        let origin = api::Origin { protocol: Protocol::Http, client: Some(visitor), headers: Some(&head.headers) };
-        let served = self.0.serve(credential, Op::of(&route, origin, Instant::now()), |caller| {
-            is_authenticated = true;
-            run(caller, route, sites, visitor, &head, Some(body))
-        });
-        let mut response = respond(served.await);
-        if !is_authenticated {
-            return without_call(sites, visitor, &head, response);
-        }
-        if label == Route::Socket.op() {
-            let (credential, reconnects) = (visitor.credential(&head.headers), handshake::is_shipped_client(&head));
-            handshake::complete(&head, Accepted::Socket { credential, reconnects }, &mut response);
-        } else if label == Route::Tunnel.op() {
-            handshake::complete(&head, Accepted::Tunnel, &mut response);
-        }
-        if label != Route::FenceAuth.op() {
+            let (arrived, mut is_authenticated) = (Instant::now(), false);
+            let origin = api::Origin { protocol: Protocol::Http, client: Some(visitor), headers: Some(&head.headers) };
+            let served = self.0.serve(credential, Op::of(&route, origin, arrived), |caller| {
+                is_authenticated = true;
+                run(caller, &route, sites, visitor, &head, arrived, &mut unread)
+            });
+            let mut response = respond(served.await);
+            if !is_authenticated {
+                return without_call(sites, visitor, &head, response);
+            }
+            match route {
+                Route::FenceAuth => return response,
+                Route::Socket => {
+                    let (credential, reconnects) =
+                        (visitor.credential(&head.headers), handshake::is_shipped_client(&head));
+                    handshake::complete(&head, Accepted::Socket { credential, reconnects }, &mut response);
+                }
+                Route::Tunnel => handshake::complete(&head, Accepted::Tunnel, &mut response),
+                _ => {}
+            }
             sites.show(&head.headers, &mut response);
+            response
         }
-        response
+    }
+
+    /// Finds the call of a request, or answers a request that has none.
+    fn find_route(&self, sites: &Sites, head: &Parts) -> ControlFlow<Response, Route> {
+        match api::path::route(&head.method, head.uri.path()) {
+            Ok(route) if route == Route::FenceAuth || !sites::is_preflight(head) => ControlFlow::Continue(route),
+            Err(why) if !sites::is_preflight(head) => ControlFlow::Break(self.refuse(why.into())),
+            _ => ControlFlow::Break(self.preflight(sites, head)),
+        }
     }
 
     fn preflight(&self, sites: &Sites, head: &Parts) -> Response {
@@ -147,36 +160,38 @@ fn without_call(sites: &Sites, visitor: &Visitor, head: &Parts, mut response: Re
 /// Checks the headers, reads the body, and runs the call.
 async fn run<B: Backend>(
     caller: Cow<'_, Api<B>>,
-    route: Route,
+    route: &Route,
     sites: &Sites,
     visitor: &Visitor,
     head: &Parts,
-    mut unread: Option<impl Body<Data = Bytes>>,
+    arrived: Instant,
+    unread: &mut Option<impl Body<Data = Bytes>>,
 ) -> Result<Reply, Problem> {
-    let mut call = Call::new(head.uri.query().unwrap_or_default(), &[]).with_headers(&head.headers);
+    let mut received = Bytes::new();
+    let mut call = Call::arrived_at(arrived, head.uri.query().unwrap_or_default(), &[]).with_headers(&head.headers);
     call.client = Some(visitor);
     call.is_remote = visitor.proof != Proof::Local;
     call.in_reserve = head.extensions.get::<server::InReserve>().is_some();
     call.is_handshake = matches!(route, Route::Socket | Route::Tunnel) && handshake::is_valid(head);
     // A proxy sends the headers of the request that it guards, which are not meant for the gateway.
-    if route != Route::FenceAuth {
+    if *route != Route::FenceAuth {
         sites.check(head)?;
         call = call.read_headers()?;
     }
     // A configuration value can have any type.
     let (takes_body, takes_any_type) = (route.body_limit().is_some(), matches!(route, Route::PutConfig(_)));
-    let source = &mut unread;
+    let (source, kept) = (&mut *unread, &mut received);
     let read_body = |limit| async move {
         body::check_whole(&head.headers)?;
         let Some(body) = source.take() else { return Ok(None) };
-        let body = body::read(body, limit).await?;
-        if !body.is_empty() && !takes_any_type {
+        *kept = body::read(body, limit).await?;
+        if !kept.is_empty() && !takes_any_type {
             body::check_type(&head.headers)?;
         }
-        Ok(Some(body))
+        Ok(Some(&**kept))
     };
     let result = caller.run(route, &mut call, read_body).await;
-    if takes_body && let Some(body) = unread {
+    if takes_body && let Some(body) = unread.take() {
         Box::pin(body::discard(&head.headers, body)).await;
     }
     result

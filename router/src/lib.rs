@@ -21,6 +21,7 @@ mod memory;
 pub mod open_files;
 pub mod redis;
 mod refusal_log;
+mod spares;
 mod turnover;
 pub mod webhook;
 

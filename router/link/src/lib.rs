@@ -24,6 +24,7 @@ mod log_throttle;
 pub mod memory;
 #[doc(hidden)]
 pub mod pending;
+mod prefetch;
 pub mod quic;
 #[doc(hidden)]
 pub mod race;
@@ -50,6 +51,7 @@ pub mod internal {
     pub use crate::{
         __released_methods as released_methods,
         log_queue::internal::write_log_on_this_thread,
+        prefetch::CacheLines,
         sockets::{bind_tcp, bind_udp},
         tls::provider::provider as crypto_provider,
         transport::{CallError, CallResult, PendingReply},

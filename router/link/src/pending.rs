@@ -4,8 +4,7 @@
 //! finds the slot without a search. The slot holds the waker and the deadline of the call. No call has a timer: one
 //! task checks all deadlines of the table when the earliest may have come, at most once in [`GRAIN`]. Deadlines are
 //! much later than answers, so the task runs about once per timeout, however many calls are answered meanwhile. It ends
-//! when there are no deadlines. A call takes the table's lock three times, briefly, and costs one allocation, that of
-//! the answer.
+//! when there are no deadlines. A call takes the table's lock three times, briefly, and allocates nothing.
 //!
 //! # Promises
 //! 1. Every entered call is completed: by its reply, or with [`CallError::Lost`] when the connection ends.
@@ -35,6 +34,7 @@ use wardlock_wire::internal::CommitTiming;
 
 use crate::{
     internal::{CallError, CallResult},
+    prefetch::CacheLines,
     requests::trace,
     wakeups::TaskWaker,
 };
@@ -79,12 +79,18 @@ struct Table {
 #[derive(Default)]
 struct Slot {
     turn: u64,
+    /// The slot that the next call has probably taken. It is prefetched, because most calls are answered in their order.
+    next: u32,
     state: SlotState,
     /// Only a slow call has this.
     timing: Option<Box<CommitTiming>>,
 }
 
 #[derive(Default)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would be allocated on one thread and freed on another, which is slow"
+)]
 enum SlotState {
     #[default]
     Free,
@@ -94,7 +100,7 @@ enum SlotState {
     },
     /// The deadline has passed, and the caller has not polled since.
     Overdue,
-    Answered(Box<CallResult>),
+    Answered(CallResult),
 }
 
 impl Table {
@@ -110,9 +116,16 @@ impl Table {
         let Some(slot) = self.slot(id) else { return SlotState::Free };
         slot.turn += 1;
         slot.timing = None;
-        let left = mem::take(&mut slot.state);
+        let (left, next) = (mem::take(&mut slot.state), slot.next);
+        self.prefetch(next);
         self.free.push((id as usize % CALLS) as u32);
         left
+    }
+
+    fn prefetch(&self, slot: u32) {
+        if let Some(slot) = self.slots.get(slot as usize) {
+            CacheLines::of(slot).prefetch();
+        }
     }
 }
 
@@ -138,7 +151,10 @@ impl Pending {
             }
             None => return Err(CallError::NotSent("too many calls wait for this node".into())),
         };
+        let next = table.free.last().map_or(slot + 1, |free| *free);
+        table.prefetch(next);
         let entry = &mut table.slots[slot as usize];
+        entry.next = next;
         entry.state = SlotState::Waiting { waker: None, until: None };
         let id = entry.turn << SLOT_BITS | u64::from(slot);
         drop(table);
@@ -148,13 +164,13 @@ impl Pending {
     /// Completes a call with its reply (promise 4).
     #[doc(hidden)]
     pub fn settle(&self, id: u64, answered: CallResult) {
-        let answered = Box::new(answered);
         let mut table = self.lock();
         let Some(slot) = table.slot(id) else { return };
         if !matches!(slot.state, SlotState::Waiting { .. } | SlotState::Overdue) {
             return;
         }
-        let before = mem::replace(&mut slot.state, SlotState::Answered(answered));
+        let (before, next) = (mem::replace(&mut slot.state, SlotState::Answered(answered)), slot.next);
+        table.prefetch(next);
         drop(table);
         if let SlotState::Waiting { waker: Some(waker), .. } = before {
             waker.send();
@@ -185,7 +201,7 @@ impl Pending {
                 SlotState::Overdue => {}
                 SlotState::Free | SlotState::Answered(_) => continue,
             }
-            slot.state = SlotState::Answered(Box::new(Err(CallError::Lost)));
+            slot.state = SlotState::Answered(Err(CallError::Lost));
         }
         // There are no deadlines left, so the deadline task ends.
         table.next = None;
@@ -217,7 +233,7 @@ impl Pending {
             let left = table.leave(id);
             drop(table);
             return Poll::Ready(match left {
-                SlotState::Answered(answered) => Some(*answered),
+                SlotState::Answered(answered) => Some(answered),
                 _ => None,
             });
         };

@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, hash::Hasher, io, sync::LazyLock, time::Duration};
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ use crate::{Error, client::SetId};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of an idempotency key in bytes.
 pub(crate) const KEY_BYTES: usize = 255;
+
+const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-wardlock-timeout");
+const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The highest `seq`.
 pub(crate) const SEQ_MAX: u64 = (1 << (u64::BITS - SEQ_SHIFT)) - 1;
@@ -49,7 +52,7 @@ pub struct Call<'a> {
     /// The fields `seq` and `low`.
     seq: Option<(u64, u64)>,
     /// The caller's own part of the key, so that one identity's keys never meet another's.
-    pub(super) key_space: Option<u128>,
+    pub(super) key_space: Option<[u8; 16]>,
     /// The client, for the log.
     pub(crate) client: Option<&'a (dyn Display + Sync)>,
     /// Whether the client may be on another machine.
@@ -61,7 +64,7 @@ pub struct Call<'a> {
     /// Whether the call has arrived on a socket, where each answer is one JSON document.
     pub(crate) on_socket: bool,
     /// The limits for the large answers of the call's socket.
-    pub(crate) socket_windows: Option<&'a SocketWindows>,
+    pub(super) socket_windows: Option<&'a SocketWindows>,
     /// The index in a batch, so that its calls get different request ids from one key.
     index: u32,
 }
@@ -69,6 +72,11 @@ pub struct Call<'a> {
 impl<'a> Call<'a> {
     /// A call with this undecoded query and this JSON body. Either may be empty. Its timeout of 5 seconds starts now.
     pub fn new(query: &'a str, body: &'a [u8]) -> Call<'a> {
+        Call::arrived_at(Instant::now(), query, body)
+    }
+
+    /// Like [`Call::new`], for a front that has read the clock already.
+    pub(crate) fn arrived_at(began: Instant, query: &'a str, body: &'a [u8]) -> Call<'a> {
         static NO_HEADERS: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
         Call {
             query,
@@ -77,7 +85,7 @@ impl<'a> Call<'a> {
             is_json: true,
             timeout: TIMEOUT,
             has_own_timeout: false,
-            began: Instant::now(),
+            began,
             key: None,
             seq: None,
             key_space: None,
@@ -117,20 +125,16 @@ impl<'a> Call<'a> {
 
     /// Reads the timeout and the idempotency key from the headers.
     pub(crate) fn read_headers(mut self) -> Result<Call<'a>, Problem> {
-        if let Some(value) = self.headers.get("x-wardlock-timeout") {
+        if let Some(value) = self.headers.get(TIMEOUT_HEADER) {
             let types::Timeout(timeout) = input::header("X-Wardlock-Timeout", value.to_str().unwrap_or_default())?;
             self = self.with_timeout(Duration::from_millis(timeout.0));
         }
-        self.headers.get("idempotency-key").map_or(Ok(self), |key| self.with_key(key.as_bytes()))
+        self.headers.get(KEY_HEADER).map_or(Ok(self), |key| self.with_key(key.as_bytes()))
     }
 
     pub(super) fn origin(&self) -> Origin<'a> {
         let protocol = if self.on_socket { Protocol::Socket } else { Protocol::Http };
         Origin { protocol, client: self.client, headers: Some(self.headers) }
-    }
-
-    pub(super) fn with_body(self, body: &'a [u8]) -> Call<'a> {
-        Call { body, ..self }
     }
 
     /// The call at `index` of this batch.
@@ -196,7 +200,7 @@ impl<'a> Call<'a> {
         let index = self.index.to_be_bytes();
         let mut hasher = hasher();
         if let Some(key_space) = self.key_space {
-            hasher.write(&key_space.to_be_bytes());
+            hasher.write(&key_space);
         }
         for part in [key, &index, op.as_bytes()].into_iter().chain(scope.iter().copied()) {
             hasher.write(&(part.len() as u64).to_be_bytes());
@@ -231,12 +235,12 @@ impl<'a> Call<'a> {
 
     /// The refusal for an outcome of a call that may have a `seq`.
     pub(super) fn refusal(&self, outcome: Outcome) -> Problem {
-        if outcome != Outcome::KeyReused || self.seq.is_none() {
-            return outcome::refusal(outcome);
-        }
-        let detail = "this seq belongs to another request; give each new call a higher seq, and change only `wait` and \
-            `low` in a retry";
-        outcome::refused(Code::KeyReused, detail).with("field", "seq")
+        self.refusals()(outcome)
+    }
+
+    /// [`Call::refusal`] as a function, so that a handler need not keep its copy of the call while it waits.
+    pub(super) fn refusals(&self) -> fn(Outcome) -> Problem {
+        if self.seq.is_some() { refusal_with_seq } else { outcome::refusal }
     }
 
     /// Whether the call has an idempotency key.
@@ -282,6 +286,15 @@ impl<B: Backend> Api<B> {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+fn refusal_with_seq(outcome: Outcome) -> Problem {
+    if outcome != Outcome::KeyReused {
+        return outcome::refusal(outcome);
+    }
+    let detail = "this seq belongs to another request; give each new call a higher seq, and change only `wait` and \
+        `low` in a retry";
+    outcome::refused(Code::KeyReused, detail).with("field", "seq")
 }
 
 /// All gateways use the same keys, so that a retry can go to any of them.

@@ -21,6 +21,7 @@ use super::{
     call::TIMEOUT,
     entry::has_body,
     measure::{self, Measured},
+    read_window::SocketWindows,
 };
 use crate::{Error, random};
 
@@ -47,28 +48,35 @@ impl<B> Acting<B> {
 /// The backends of recent callers.
 pub(super) type Callers<B> = Mutex<random::Map<Credential, Arc<Acting<B>>>>;
 
-/// A caller that makes many calls with one credential, whose backend is looked up once.
+/// The client of a socket. It makes many calls with one credential, whose backend is looked up once.
 pub(crate) struct Caller<B> {
     gateway: Api<B>,
     acting: Api<B>,
     credential: Credential,
+    windows: SocketWindows,
 }
 
 impl<B: Backend> Caller<B> {
     pub(crate) fn new(gateway: &Api<B>, credential: Credential) -> Caller<B> {
         let acting = gateway.acting_for(Credential { address: None, ..credential.clone() });
-        Caller { gateway: gateway.clone(), acting: acting.unwrap_or_else(|| gateway.clone()), credential }
+        Caller {
+            gateway: gateway.clone(),
+            acting: acting.unwrap_or_else(|| gateway.clone()),
+            credential,
+            windows: SocketWindows::default(),
+        }
     }
 
     pub(crate) fn gateway(&self) -> &Api<B> {
         &self.gateway
     }
 
-    /// Does the same as [`Api::call`] with this caller's credential. The call is borrowed, because each future
-    /// on the way would otherwise store two copies of it.
-    pub(crate) async fn call(&self, route: Route, call: &mut Call<'_>) -> Reply {
+    /// Does the same as [`Api::call`] with this caller's credential.
+    pub(crate) async fn call<'a>(&'a self, route: &Route, call: &mut Call<'a>) -> Reply {
+        call.client = Some(self);
+        call.socket_windows = Some(&self.windows);
         if route.is_audited() {
-            return Box::pin(self.gateway.call(self.credential.clone(), route, *call)).await;
+            return Box::pin(self.gateway.call(self.credential.clone(), route.clone(), *call)).await;
         }
         if self.credential.proof == Proof::Nothing
             && let Err(error) = self.acting.check_token().await
@@ -76,10 +84,9 @@ impl<B: Backend> Caller<B> {
             return self.gateway.refuse(call.origin().protocol, error.into());
         }
         call.is_remote = self.credential.proof != Proof::Local;
-        let label = route.op();
         let mut measured = Measured::begin(call.origin(), route.request_kind(), call.began);
         let result = measured.run(pin!(self.acting.run(route, call, has_body))).await;
-        self.gateway.counted(label, &mut measured, result).unwrap_or_else(Reply::from)
+        self.gateway.counted(route.op(), &mut measured, result).unwrap_or_else(Reply::from)
     }
 
     /// Whether the caller's bearer token has expired or was revoked.
@@ -105,13 +112,15 @@ impl<B: Backend> Api<B> {
 
     /// This API for the caller with this credential. A remote caller without a certificate is refused, unless the nodes
     /// accept its bearer token.
-    pub(super) async fn caller(&self, credential: Credential) -> Result<Cow<'_, Api<B>>, Problem> {
+    pub(super) fn caller(&self, credential: Credential) -> impl Future<Output = Result<Cow<'_, Api<B>>, Problem>> {
         let needs_token = credential.proof == Proof::Nothing;
         let caller = self.acting_for(credential).map_or(Cow::Borrowed(self), Cow::Owned);
-        if needs_token {
-            caller.check_token().await?;
+        async move {
+            if needs_token {
+                caller.check_token().await?;
+            }
+            Ok(caller)
         }
-        Ok(caller)
     }
 
     /// Refuses a caller that has no certificate, unless the nodes accept its bearer token.

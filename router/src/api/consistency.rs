@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use futures_util::{FutureExt, future::Either};
 use http::HeaderValue;
 use wardlock_protocol::{
     Key, Object,
@@ -82,19 +83,21 @@ impl Consistency {
 
 impl<B: Backend> Api<B> {
     /// Reads with the requested consistency.
-    pub(crate) async fn ask(
+    pub(crate) fn ask(
         &self,
         query: Query,
         consistency: Consistency,
         timeout: Duration,
-    ) -> Result<(Answer, Age), Problem> {
+    ) -> impl Future<Output = Result<(Answer, Age), Problem>> {
         match consistency {
-            Consistency::Stale { max_age } => {
-                // The box keeps the future of a linearizable read small.
-                let (answer, age) = Box::pin(self.backend().query_stale(query, max_age, timeout)).await?;
-                Ok((answer, age.map_or(Age::Unknown, Age::AtMost)))
+            Consistency::Linearizable => {
+                Either::Left(self.backend().query(query, timeout).map(|answer| Ok((answer?, Age::Current))))
             }
-            Consistency::Linearizable => Ok((self.backend().query(query, timeout).await?, Age::Current)),
+            // The box keeps the future of a linearizable read small.
+            Consistency::Stale { max_age } => Either::Right(Box::pin(async move {
+                let (answer, age) = self.backend().query_stale(query, max_age, timeout).await?;
+                Ok((answer, age.map_or(Age::Unknown, Age::AtMost)))
+            })),
         }
     }
 

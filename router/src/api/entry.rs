@@ -3,15 +3,17 @@
 //! A front passes each request to [`Api::serve`], which authenticates the caller, runs the request on the caller's
 //! behalf, and counts it. These steps are private to the API, so a front cannot leave one out. A request is either a
 //! call of the table ([`Api::run`]), or the front's own sequence of reads and writes, as a Redis command is.
+//!
+//! Thousands of requests wait at once, and each byte of their futures costs time in cache misses. An `async fn` stores
+//! its arguments twice, so the functions on the way of a common call take references, or return an `async` block.
 
 use std::{
     borrow::Cow,
-    future::{poll_fn, ready},
+    future::{Ready, poll_fn, ready},
     pin::{Pin, pin},
     task::Poll,
 };
 
-use bytes::Bytes;
 use http::StatusCode;
 use tokio::{sync::SemaphorePermit, time::Instant};
 use wardlock_link::internal::requests::{Protocol, trace};
@@ -93,55 +95,58 @@ impl<B: Backend> Api<B> {
     pub async fn call(&self, credential: Credential, route: Route, mut call: Call<'_>) -> Reply {
         call.is_remote = credential.proof != Proof::Local;
         let op = Op::of(&route, call.origin(), call.began);
-        let served = self.serve(credential, op, |caller| async move { caller.run(route, &mut call, has_body).await });
+        let served = self.serve(credential, op, |caller| async move { caller.run(&route, &mut call, has_body).await });
         served.await.unwrap_or_else(Reply::from)
     }
 
     /// Authenticates the caller, gives `request` an API that acts for it, and counts the result.
-    pub(crate) async fn serve<'a, T: Answer, F: Future<Output = Result<T, Problem>>>(
+    pub(crate) fn serve<'a, T: Answer, F: Future<Output = Result<T, Problem>>>(
         &'a self,
         mut credential: Credential,
         op: Op<'_>,
         request: impl FnOnce(Cow<'a, Api<B>>) -> F,
-    ) -> Result<T, Problem> {
+    ) -> impl Future<Output = Result<T, Problem>> {
         // In other calls the address would keep the clients of one identity from sharing a backend.
         credential.address = credential.address.filter(|_| op.is_audited);
-        let mut measured = op.measure();
-        let caller = match self.caller(credential).await {
-            Ok(caller) => caller,
-            Err(problem) if op.is_in_table => return self.counted(NO_OP, &mut measured, Err(problem)),
-            Err(problem) => return self.counted(op.label, &mut measured, Err(problem)),
-        };
-        let result = measured.run(pin!(request(caller))).await;
-        self.counted(op.label, &mut measured, result)
+        let (label, is_in_table, mut measured) = (op.label, op.is_in_table, op.measure());
+        let caller = self.caller(credential);
+        async move {
+            let caller = match caller.await {
+                Ok(caller) => caller,
+                Err(problem) if is_in_table => return self.counted(NO_OP, &mut measured, Err(problem)),
+                Err(problem) => return self.counted(label, &mut measured, Err(problem)),
+            };
+            let result = measured.run(pin!(request(caller))).await;
+            self.counted(label, &mut measured, result)
+        }
     }
 
     /// Runs a call of the table for the caller for whom this value acts. If the call takes a body, `read_body` gets its
     /// limit as soon as there is memory for it, and returns the body unless `call` has it already.
-    pub(crate) async fn run<F: Future<Output = Result<Option<Bytes>, Problem>>>(
+    pub(crate) async fn run<'a, F: Future<Output = Result<Option<&'a [u8]>, Problem>>>(
         &self,
-        route: Route,
-        call: &mut Call<'_>,
+        route: &Route,
+        call: &mut Call<'a>,
         read_body: impl FnOnce(usize) -> F,
     ) -> CallResult {
         // A socket has applied its own limits.
         if let Some(limit) = route.body_limit().filter(|limit| !call.on_socket && call.body.len() > *limit) {
             return Err(Problem::too_large("body", limit));
         }
-        let mut read = self.shared.reads.begin(&route, call);
+        let mut read = self.shared.reads.begin(route, call);
         if let Some(room) = read.wait(call) {
             room.await?;
         }
-        let _permit = self.admit(&route, call).await?;
-        let body = match route.body_limit() {
-            Some(limit) => receive(pin!(read_body(limit)), call).await?,
-            None => None,
-        };
-        let call = call.with_body(body.as_deref().unwrap_or(call.body));
+        let _permit = self.admit(route, call).await?;
+        if let Some(limit) = route.body_limit()
+            && let Some(body) = receive(pin!(read_body(limit)), call).await?
+        {
+            call.body = body;
+        }
         if call.body.len() > LARGE_BYTES {
             trace::large();
         }
-        let handler = self.dispatch(route, &call)?;
+        let handler = self.dispatch(route, call)?;
         read.finish(handler.await)
     }
 
@@ -175,7 +180,7 @@ impl<B: Backend> Api<B> {
     /// for its values. The permit must live until the call has its reply.
     async fn admit(&self, route: &Route, call: &mut Call<'_>) -> Result<Option<SemaphorePermit<'_>>, Problem> {
         if call.has_key() && !route.method().is_safe() && self.may_have_policy() {
-            call.key_space = Box::pin(self.introduction(call.left())).await?.key_space;
+            call.key_space = Box::pin(self.introduction(call.left())).await?.key_space.map(u128::to_be_bytes);
         }
         let permits @ 1.. = route.value_permits() else { return Ok(None) };
         // The box keeps the timer out of the futures of all other calls.
@@ -202,6 +207,6 @@ async fn receive<F: Future>(mut body: Pin<&mut F>, call: &Call<'_>) -> F::Output
 }
 
 /// The `read_body` of a call that has arrived whole.
-pub(super) fn has_body(_limit: usize) -> impl Future<Output = Result<Option<Bytes>, Problem>> {
+pub(super) fn has_body<'a>(_limit: usize) -> Ready<Result<Option<&'a [u8]>, Problem>> {
     ready(Ok(None))
 }

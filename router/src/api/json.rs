@@ -4,10 +4,13 @@
 
 use std::io::Write;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use wardlock_protocol::{LockId, Metadata, SessionId};
 
-use super::documents::common::{Rfc3339, Seconds, Success, Text};
+use super::{
+    buffer::Buffer,
+    documents::common::{Rfc3339, Seconds, Success, Text},
+};
 
 /// A value that may have a faster way to its JSON than `Serialize`.
 pub(crate) trait Json: Serialize {
@@ -16,13 +19,8 @@ pub(crate) trait Json: Serialize {
         serialize(self, to);
     }
 
-    /// The size of a buffer that the document usually fits.
-    fn capacity(&self) -> usize {
-        256
-    }
-
-    fn to_json(&self) -> Vec<u8> {
-        let mut json = Vec::with_capacity(self.capacity());
+    fn to_json(&self) -> Buffer {
+        let mut json = Buffer::for_document();
         self.write(&mut json);
         json
     }
@@ -51,6 +49,18 @@ pub(crate) fn object(to: &mut Vec<u8>, members: impl FnOnce(&mut Vec<u8>)) {
     to.push(b'}');
 }
 
+/// Appends an array.
+pub(crate) fn array<T>(to: &mut Vec<u8>, items: &[T], write: impl Fn(&T, &mut Vec<u8>)) {
+    to.push(b'[');
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
+            to.push(b',');
+        }
+        write(item, to);
+    }
+    to.push(b']');
+}
+
 fn serialize(value: &(impl Serialize + ?Sized), to: &mut Vec<u8>) {
     // This cannot fail: the writer is memory, and all keys are strings.
     let _ = serde_json::to_writer(to, value);
@@ -68,14 +78,38 @@ impl Json for serde_json::Value {}
 
 impl Json for &str {
     fn write(&self, to: &mut Vec<u8>) {
-        // Without an early exit, the compiler checks many bytes at once.
-        if self.bytes().fold(false, |escapes, byte| escapes | (byte < b' ') | (byte == b'"') | (byte == b'\\')) {
+        if needs_escapes(self) {
             return serialize(self, to);
         }
         to.push(b'"');
         to.extend_from_slice(self.as_bytes());
         to.push(b'"');
     }
+}
+
+/// One string from two parts.
+pub(crate) struct Joined<'a>(pub(crate) [&'a str; 2]);
+
+impl Serialize for Joined<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&self.0.concat())
+    }
+}
+
+impl Json for Joined<'_> {
+    fn write(&self, to: &mut Vec<u8>) {
+        if self.0.into_iter().any(needs_escapes) {
+            return serialize(self, to);
+        }
+        to.push(b'"');
+        self.0.iter().for_each(|part| to.extend_from_slice(part.as_bytes()));
+        to.push(b'"');
+    }
+}
+
+fn needs_escapes(text: &str) -> bool {
+    // Without an early exit, the compiler checks many bytes at once.
+    text.bytes().fold(false, |escapes, byte| escapes | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }
 
 impl<T: Json> Json for Option<T> {
@@ -89,14 +123,7 @@ impl<T: Json> Json for Option<T> {
 
 impl<T: Json> Json for Vec<T> {
     fn write(&self, to: &mut Vec<u8>) {
-        to.push(b'[');
-        for (index, item) in self.iter().enumerate() {
-            if index > 0 {
-                to.push(b',');
-            }
-            item.write(to);
-        }
-        to.push(b']');
+        array(to, self, T::write);
     }
 }
 

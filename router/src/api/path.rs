@@ -130,7 +130,7 @@ impl<'a> Captures<'a> {
             let same = pattern.bytes().zip(path.bytes()).take_while(|(a, b)| a == b && *a != b'{').count();
             (pattern, path) = (&pattern[same..], &path[same..]);
             let Some(parameter) = pattern.strip_prefix('{') else { break };
-            let (name, rest) = parameter.split_once('}')?;
+            let (name, rest) = parameter.split_at(parameter.bytes().position(|byte| byte == b'}')? + 1);
             let end = match name.starts_with('*') {
                 true => path.strip_suffix(rest)?.len(),
                 false => path.find('/').unwrap_or(path.len()),

@@ -15,7 +15,7 @@ use super::{
     Code, Retry,
     consistency::Age,
     documents::locks::BlockedMembers,
-    json::{Json, members, object},
+    json::{Joined, Json, members, object},
     path::Unroutable,
 };
 use crate::Error;
@@ -223,7 +223,7 @@ impl Serialize for Problem {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Inner { status, code, title, detail, members, .. } = &*self.0;
         let mut map = to.serialize_map(None)?;
-        map.serialize_entry("type", &format_args!("{TYPE}{code}"))?;
+        map.serialize_entry("type", &Joined([TYPE, code]))?;
         map.serialize_entry("title", title)?;
         map.serialize_entry("status", &status.as_u16())?;
         map.serialize_entry("detail", detail)?;
@@ -242,7 +242,7 @@ impl Json for Problem {
     fn write(&self, to: &mut Vec<u8>) {
         let Inner { status, code, title, detail, members, .. } = &*self.0;
         object(to, |to| {
-            members!(to, "type": [TYPE, code].concat().as_str(), "title": title, "status": status.as_u16());
+            members!(to, "type": Joined([TYPE, code]), "title": title, "status": status.as_u16());
             members!(to, "detail": detail.as_str(), "code": code);
             for member in members {
                 match member {
@@ -256,10 +256,6 @@ impl Json for Problem {
                 }
             }
         });
-    }
-
-    fn capacity(&self) -> usize {
-        self.0.detail.len() + if self.0.members.is_empty() { 160 } else { 640 }
     }
 }
 

@@ -108,7 +108,7 @@ impl Window {
 
 /// The windows of one socket, which are made when it first needs one.
 #[derive(Default)]
-pub(crate) struct SocketWindows(OnceLock<Box<[[Window; 2]; CLASSES.len()]>>);
+pub(super) struct SocketWindows(OnceLock<Box<[[Window; 2]; CLASSES.len()]>>);
 
 /// The reads of one class and consistency.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use http::StatusCode;
 use serde::Serialize;
 use wardlock_protocol::{Name, Version};
 
-use super::{Problem, consistency::Age, json::Json, read_window::Unsent};
+use super::{Problem, buffer::Buffer, consistency::Age, json::Json, read_window::Unsent};
 
 /// The type of a body.
 pub(crate) enum Content {
@@ -22,7 +22,7 @@ pub(crate) enum Content {
 /// The result of a call.
 pub struct Reply {
     pub(crate) status: StatusCode,
-    pub(crate) body: Vec<u8>,
+    pub(crate) body: Buffer,
     pub(crate) content: Content,
     pub(crate) location: Option<String>,
     pub(crate) etag: Option<Version>,
@@ -71,8 +71,8 @@ impl Reply {
         to.put_slice(&self.body);
     }
 
-    fn new(status: StatusCode, content: Content, body: Vec<u8>) -> Reply {
-        Reply { status, body, content, location: None, etag: None, age: Age::Current, unsent: None }
+    fn new(status: StatusCode, content: Content, body: impl Into<Buffer>) -> Reply {
+        Reply { status, body: body.into(), content, location: None, etag: None, age: Age::Current, unsent: None }
     }
 
     /// 200 with a document.
@@ -82,12 +82,13 @@ impl Reply {
 
     /// Like [`Reply::ok`], but faster.
     pub(super) fn frequent(document: &impl Json) -> Result<Reply, Problem> {
-        Ok(Reply::raw_json(document.to_json()))
+        Ok(Reply::new(StatusCode::OK, Content::Json, document.to_json()))
     }
 
     /// A document.
     pub(crate) fn json(status: StatusCode, document: &impl Serialize) -> Result<Reply, Problem> {
-        let body = to_json(document).map_err(|e| Problem::internal(e.to_string()))?;
+        let mut body = Buffer::for_document();
+        serde_json::to_writer(&mut *body, document).map_err(|e| Problem::internal(e.to_string()))?;
         Ok(Reply::new(status, Content::Json, body))
     }
 
@@ -135,12 +136,6 @@ impl Reply {
     pub(crate) fn aged(self, age: Age) -> Reply {
         Reply { age, ..self }
     }
-}
-
-/// Encodes into a buffer that most documents fit, so that it need not grow.
-fn to_json(document: &impl Serialize) -> serde_json::Result<Vec<u8>> {
-    let mut body = Vec::with_capacity(1_024);
-    serde_json::to_writer(&mut body, document).map(|()| body)
 }
 
 /// A name as one segment of a path.

@@ -6,7 +6,7 @@
 //!
 //! In a path, `{name}` is one segment, and `{*name}` may contain slashes. The first row that matches wins.
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either};
 use http::Method;
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_protocol::{Name, SessionId};
@@ -45,9 +45,6 @@ impl Row {
     }
 }
 
-/// A handler at work. It is boxed, because a future that could be any handler would be as large as the largest.
-type Running<'a> = BoxFuture<'a, CallResult>;
-
 macro_rules! calls {
     ($($tag:literal {$(
         $method:ident $path:literal as $op:literal
@@ -85,14 +82,10 @@ macro_rules! calls {
         },)+)+];
 
         impl<B: Backend> Api<B> {
-            /// Reads a call's request, and starts its handler.
-            pub(super) fn dispatch<'a>(&'a self, route: Route, call: &'a Call<'a>) -> Result<Running<'a>, Problem> {
+            fn dispatch_boxed<'a>(&'a self, route: &Route, call: &'a Call<'a>) -> Result<Boxed<'a>, Problem> {
                 match route {
-                    Route::Lock(name) if call.query == locks::NO_FORECAST => {
-                        start(move || Ok(self.get_lock(name, locks::GetLockRequest::NO_FORECAST, call)))
-                    }
                     $($(Route::$route $(($($name),+))? => start(move || {
-                        Ok(self.$handler($($($name,)+)? $(input::$source::<$request>(call)?,)? call))
+                        Ok(self.$handler($($(Clone::clone($name),)+)? $(input::$source::<$request>(call)?,)? call))
                     }),)+)+
                 }
             }
@@ -100,8 +93,27 @@ macro_rules! calls {
     };
 }
 
+type Boxed<'a> = BoxFuture<'a, CallResult>;
+
+impl<B: Backend> Api<B> {
+    /// Reads a call's request, and starts its handler.
+    ///
+    /// A future that could be any handler would be as large as the largest, so they are boxed. The exception is the read
+    /// of a lock, which is small and most frequent.
+    pub(super) fn dispatch<'a>(
+        &'a self,
+        route: &Route,
+        call: &'a Call<'a>,
+    ) -> Result<impl Future<Output = CallResult> + use<'a, B>, Problem> {
+        let Route::Lock(name) = route else { return self.dispatch_boxed(route, call).map(Either::Right) };
+        let request =
+            if call.query == locks::NO_FORECAST { locks::GetLockRequest::NO_FORECAST } else { input::query(call)? };
+        Ok(Either::Left(self.get_lock(name.clone(), request, call)))
+    }
+}
+
 /// The closure gives each handler a stack frame of its own, also in a debug build.
-fn start<'a, F>(handler: impl FnOnce() -> Result<F, Problem>) -> Result<Running<'a>, Problem>
+fn start<'a, F>(handler: impl FnOnce() -> Result<F, Problem>) -> Result<Boxed<'a>, Problem>
 where
     F: Future<Output = CallResult> + Send + 'a,
 {

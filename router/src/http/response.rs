@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use hyper::body::{Frame, SizeHint};
 
-use crate::api::{Problem, Reply, media_type, read_window::Unsent, reply::Content};
+use crate::api::{Problem, Reply, buffer::Buffer, media_type, read_window::Unsent, reply::Content};
 
 /// hyper copies each piece of a body into the connection's buffer, which never shrinks.
 const PIECE_BYTES: usize = 16 << 10;
@@ -47,13 +47,13 @@ impl hyper::body::Body for Pieces {
     }
 }
 
-/// Keeps a body charged until the connection has written or dropped it.
-struct LargeBody {
-    body: Vec<u8>,
-    _unsent: Box<Unsent>,
+/// Keeps a body's buffer, and the charge for a large one, until the connection has written or dropped it.
+struct OwnedBody {
+    body: Buffer,
+    _unsent: Option<Box<Unsent>>,
 }
 
-impl AsRef<[u8]> for LargeBody {
+impl AsRef<[u8]> for OwnedBody {
     fn as_ref(&self) -> &[u8] {
         &self.body
     }
@@ -95,10 +95,7 @@ impl From<Reply> for Response {
         if let Some(location) = location.and_then(|path| HeaderValue::try_from(path).ok()) {
             headers.insert(header::LOCATION, location);
         }
-        let body = match unsent {
-            Some(unsent) => Bytes::from_owner(LargeBody { body, _unsent: unsent }),
-            None => Bytes::from(body),
-        };
+        let body = Bytes::from_owner(OwnedBody { body, _unsent: unsent });
         response.map(|()| match events {
             None => Body::new(Pieces(body)),
             Some(rest) => Body::from_stream(stream::once(ready(body)).chain(rest).map(Ok::<_, Infallible>)),

@@ -15,6 +15,7 @@
 //!    [`ServerConfig::drain`], then closes the rest.
 //! 6. A connection that is too old, or whose gateway is about to stop, ends after its next response: see `turnover`.
 
+mod detach;
 mod read_timer;
 mod slots;
 mod stall;
@@ -24,13 +25,17 @@ use std::{
     future::Future,
     io,
     net::SocketAddr,
+    pin::pin,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use axum_core::response::Response;
 use bytes::Bytes;
-use futures_util::future::{Either, OptionFuture};
+use futures_util::{
+    FutureExt,
+    future::{Either, OptionFuture},
+};
 use http::{
     HeaderValue, Request, Version,
     header::{CONNECTION, HOST, UPGRADE},
@@ -50,7 +55,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 use wardlock_wire::access::Proof;
 
-use self::{read_timer::ReadTimer, slots::Slots, stall::Measured};
+use self::{detach::detach_head, read_timer::ReadTimer, slots::Slots, stall::Measured};
 use crate::{
     LogThrottle,
     api::{Api, Backend, Caller, Code, Problem, capacity::Capacity},
@@ -61,6 +66,7 @@ use crate::{
             self, Budget,
             handshake::{Accepted, Upgradable},
         },
+        wake_filter::when_woken,
     },
     memory::slow_readers::{Evictable, Unread},
     tls::{Fresh, Identity, PeerCertificate, TlsError, client_identity},
@@ -362,7 +368,7 @@ pub(crate) async fn listen<A: RequestHandler>(
     let mut slots = Slots::new();
     let draining = CancellationToken::new();
     let warnings = LogThrottle::new();
-    let mut shutdown = std::pin::pin!(shutdown);
+    let mut shutdown = pin!(shutdown);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -443,12 +449,13 @@ async fn connection<A: RequestHandler>(
     let handshake = async { tls.accept(stream, from, handler.takes_tokens().await).await };
     let accepted = tokio::time::timeout(terms.timer.first, handshake).await;
     match accepted {
-        Ok(Ok((stream, proof, certificate))) => tokio::select! {
-            () = exchange(stream, visitor(proof), certificate.as_ref(), handler, terms) => {}
-            Some(why) = OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)) => {
-                tracing::debug!(%from, why, "closing a connection");
+        Ok(Ok((stream, proof, certificate))) => {
+            let ended = pin!(OptionFuture::from(certificate.as_ref().map(PeerCertificate::ended)));
+            tokio::select! {
+                () = exchange(stream, visitor(proof), certificate.as_ref(), handler, terms) => {}
+                Some(why) = when_woken(ended) => tracing::debug!(%from, why, "closing a connection"),
             }
-        },
+        }
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake took too long"),
     }
@@ -470,13 +477,13 @@ where
     let (slot, accepted) = (&OnceLock::new(), &OnceLock::new());
     let answer = service_fn(move |mut request: Request<Incoming>| {
         stall.has_request();
+        detach_head(&mut request);
         let in_reserve = slot.get_or_init(|| regular.take()).is_none();
         if in_reserve {
             request.extensions_mut().insert(InReserve);
         }
         let request = request.map(|body| Measured(body, Arc::clone(&stall)));
-        async move {
-            let mut response = handler.answer(visitor, request).await;
+        handler.answer(visitor, request).map(move |mut response| {
             if let Some(upgrade) = response.extensions_mut().remove::<Accepted>() {
                 accepted.get_or_init(|| upgrade);
             } else if in_reserve
@@ -486,7 +493,7 @@ where
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
-        }
+        })
     });
     let mut served = http1::Builder::new()
         .timer(read_timer)
@@ -495,9 +502,10 @@ where
         // Responses are small: one copy costs the kernel less than two pieces.
         .writev(false)
         .serve_connection(TokioIo::new(stream), answer);
+    let draining = pin!(draining.cancelled());
     let ended = tokio::select! {
         biased;
-        () = draining.cancelled() => {
+        () = when_woken(draining) => {
             std::pin::Pin::new(&mut served).graceful_shutdown();
             (&mut served).await
         }

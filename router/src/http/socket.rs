@@ -18,6 +18,7 @@ mod calls;
 mod frames;
 pub(super) mod handshake;
 mod message;
+mod running;
 pub(super) mod tunnel;
 
 use std::{
@@ -41,6 +42,7 @@ use tungstenite::protocol::frame::coding::CloseCode;
 
 pub(crate) use self::budget::Budget;
 use self::{calls::Calls, frames::Frames};
+use super::wake_filter::WakeFilter;
 use crate::api::{Backend, Caller};
 
 /// The interval at which a socket checks its client and its credential.
@@ -149,16 +151,17 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut counted = Counted::new();
-    let caller = Arc::new(caller);
-    let stopping = caller.gateway().stopping().clone();
-    let mut stopping = pin!(stopping.cancelled());
+    let caller = &Arc::new(caller);
+    let stopping = pin!(caller.gateway().stopping().cancelled());
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + TICK, TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut socket = Socket {
         frames: Frames::new(stream, &early, budget),
-        calls: Calls::new(Arc::clone(&caller), reconnects, budget),
+        calls: Calls::new(Arc::clone(caller), reconnects, budget),
         expiry: caller.gateway().turnover().draw_expiry().map(|at| Box::pin(tokio::time::sleep_until(at))),
         caller,
+        timers: WakeFilter::default(),
+        stopping,
         ticks,
         silent_ticks: 0,
         credential_check: None,
@@ -166,13 +169,7 @@ where
         can_answer: true,
     };
     drop(early);
-    let Err(end) = poll_fn(|cx| {
-        if socket.closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
-            socket.close_soon(End::Shutdown);
-        }
-        socket.poll(cx)
-    })
-    .await;
+    let Err(end) = poll_fn(|cx| socket.poll(cx)).await;
     tracing::debug!(?end, "closing a socket");
     counted.0 = end;
     let Socket { frames, calls, .. } = socket;
@@ -180,31 +177,39 @@ where
     let _ = join(tokio::time::timeout(limit, calls.finish_changes()), frames.close(end)).await;
 }
 
-struct Socket<B, S> {
+struct Socket<'a, B, S> {
     frames: Frames<S>,
     calls: Calls<B>,
-    caller: Arc<Caller<B>>,
+    caller: &'a Caller<B>,
+    /// Covers the shutdown, the ticks, the expiry and the check of the credential.
+    timers: WakeFilter,
+    stopping: Pin<&'a mut (dyn Future<Output = ()> + Send)>,
     ticks: Interval,
     silent_ticks: u32,
     /// Completes when the socket is too old.
     expiry: Option<Pin<Box<Sleep>>>,
     /// Finds out whether the credential has ended, so that a socket without calls is closed, too.
-    credential_check: Option<BoxFuture<'static, bool>>,
+    credential_check: Option<BoxFuture<'a, bool>>,
     /// The reason to close, and the end of the grace period.
     closing: Option<(End, Pin<Box<Sleep>>)>,
     /// False after a close frame or a failed write. After a mere end of its input, the client may still read.
     can_answer: bool,
 }
 
-impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
+impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<'_, B, S> {
     /// Takes one turn.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<std::convert::Infallible, End>> {
+        let waker = self.timers.pass(cx);
+        let mut timers = waker.as_ref().map(Context::from_waker);
+        if self.closing.is_none() && timers.as_mut().is_some_and(|cx| self.stopping.as_mut().poll(cx).is_ready()) {
+            self.close_soon(End::Shutdown);
+        }
         let read = self.read(cx);
         self.calls.poll(cx);
         let is_paused = match read {
             Err(end @ (End::Closed | End::Broken)) => {
                 self.can_answer &= end != End::Closed;
-                self.calls.abandon_waits(cx);
+                self.calls.abandon_waits();
                 self.close_soon(end);
                 false
             }
@@ -213,8 +218,10 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
         if !self.can_answer && self.closing.is_none() && !(is_paused && self.frames.has_room()) {
             return Poll::Ready(Err(End::Broken));
         }
-        self.check_client(cx)?;
-        self.check_age(cx);
+        if let Some(cx) = &mut timers {
+            self.check_client(cx)?;
+            self.check_age(cx);
+        }
         if self.calls.is_unauthenticated() {
             self.close_soon(End::Credential);
         }
@@ -284,8 +291,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<B, S> {
                 PING_TICKS => self.frames.ping(),
                 _ => {}
             }
-            let caller = Arc::clone(&self.caller);
-            self.credential_check.get_or_insert_with(|| async move { caller.has_ended().await }.boxed());
+            self.credential_check.get_or_insert_with(|| self.caller.has_ended().boxed());
         }
         if let Some(Poll::Ready(has_ended)) = self.credential_check.as_mut().map(|check| check.poll_unpin(cx)) {
             self.credential_check = None;

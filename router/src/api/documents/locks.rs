@@ -1,6 +1,6 @@
 //! Documents of locks, with their holders and waiters.
 
-use serde::{Serialize, ser::SerializeMap};
+use serde::{Serialize, Serializer, ser::SerializeMap};
 use wardlock_protocol::{
     Blocked, Grant, LockId, Metadata, Millis, Name, Object, Revision, SessionId, Token, Trail, Waiting, WallMs,
 };
@@ -13,7 +13,7 @@ use crate::{
             common::{Rfc3339, Seconds, Text, hierarchy, mode_name},
             trees::IntentsDoc,
         },
-        json::{Json, members, object},
+        json::{Json, array, members, object},
     },
     forecast::{Forecast, forecast},
 };
@@ -129,6 +129,27 @@ impl Json for HolderDoc<'_> {
     }
 }
 
+/// The holders of a lock. Each becomes a [`HolderDoc`] only while it is written, which saves an allocation.
+struct Holders<'a>(&'a [Grant]);
+
+impl Holders<'_> {
+    fn first_name(&self) -> Option<&str> {
+        self.0.first().map(|first| first.holder.as_str())
+    }
+}
+
+impl Serialize for Holders<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.0.iter().map(HolderDoc::from))
+    }
+}
+
+impl Json for Holders<'_> {
+    fn write(&self, to: &mut Vec<u8>) {
+        array(to, self.0, |grant, to| HolderDoc::from(grant).write(to));
+    }
+}
+
 /// A waiter for a lock.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Waiter))]
@@ -200,7 +221,8 @@ pub(crate) struct LockDoc<'a> {
     fencing_token: Option<Token>,
     #[cfg_attr(test, schema(required, value_type = Option<types::Mode>))]
     mode: Option<&'static str>,
-    holders: Vec<HolderDoc<'a>>,
+    #[cfg_attr(test, schema(value_type = Vec<HolderDoc>))]
+    holders: Holders<'a>,
     holder_count: u32,
     pub(crate) queue: Vec<WaiterDoc<'a>>,
     queue_length: u32,
@@ -225,7 +247,7 @@ impl<'a> From<&'a Object> for LockDoc<'a> {
             session_id: first.map(|g| Text(g.lock_id.session)),
             fencing_token: first.map(|g| g.lock_id.token),
             mode: first.map(|g| mode_name(g.mode).0),
-            holders: object.holders.iter().map(HolderDoc::from).collect(),
+            holders: Holders(&object.holders),
             holder_count: object.holder_count,
             queue: object.queue.iter().map(WaiterDoc::from).collect(),
             queue_length: object.queue_count,
@@ -290,10 +312,6 @@ impl Json for LockNow<'_> {
             members!(to, "basedOn": self.based_on);
         });
     }
-
-    fn capacity(&self) -> usize {
-        896
-    }
 }
 
 /// The holders and waiters that block a request, as members of a problem.
@@ -302,8 +320,8 @@ pub(crate) struct BlockedMembers(pub(crate) Blocked);
 
 impl BlockedMembers {
     pub(crate) fn serialize<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        let holders = self.holders();
-        map.serialize_entry("holder", &holders.first().map(|first| first.holder))?;
+        let holders = Holders(&self.0.holders);
+        map.serialize_entry("holder", &holders.first_name())?;
         map.serialize_entry("holders", &holders)?;
         map.serialize_entry("holderCount", &self.0.holder_count)?;
         map.serialize_entry("waiters", &self.0.waiters)?;
@@ -311,13 +329,9 @@ impl BlockedMembers {
     }
 
     pub(crate) fn write(&self, to: &mut Vec<u8>) {
-        let holders = self.holders();
-        members!(to, "holder": holders.first().map(|first| first.holder), "holders": holders);
+        let holders = Holders(&self.0.holders);
+        members!(to, "holder": holders.first_name(), "holders": holders);
         members!(to, "holderCount": self.0.holder_count, "waiters": self.0.waiters);
         members!(to, "lockDelayUntil": self.0.lock_delay_until.map(Rfc3339));
-    }
-
-    fn holders(&self) -> Vec<HolderDoc<'_>> {
-        self.0.holders.iter().map(HolderDoc::from).collect()
     }
 }

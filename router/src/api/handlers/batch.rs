@@ -109,7 +109,7 @@ impl<B: Backend> Api<B> {
             if let Some(room) = read.wait(&mut call) {
                 room.await?;
             }
-            read.finish(self.dispatch(route, &call)?.await)
+            read.finish(self.dispatch(&route, &call)?.await)
         });
         let result = measured.run(answered).await;
         self.counted(label, &mut measured, result).unwrap_or_else(Reply::from)

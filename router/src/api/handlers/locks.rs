@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::{FutureExt, future::Either};
 use serde::{Deserialize, Serialize};
 use wardlock_protocol::{
     Key, Kind, LockId, Mode, Name, Object, RequestId, TreeMode,
@@ -122,6 +123,18 @@ pub(crate) struct ListLocksRequest {
 
 impl<B: Backend> Api<B> {
     pub(crate) async fn acquire_lock(&self, name: Name, request: AcquireLockRequest, call: &Call<'_>) -> CallResult {
+        // In one expression, the future would be stored twice.
+        let acquiring = self.begin_acquire(name, request, call)?;
+        acquiring.await
+    }
+
+    /// Checks the request. The future that it returns keeps none of its locals.
+    fn begin_acquire(
+        &self,
+        name: Name,
+        request: AcquireLockRequest,
+        call: &Call<'_>,
+    ) -> Result<impl Future<Output = CallResult> + use<'_, B>, Problem> {
         let (session, lease) = (request.session_id.0, request.timeout.value());
         let mode = lock_mode(request.mode.value(), request.permits, request.hierarchy)?;
         let wait = request.wait.value().unwrap_or_default();
@@ -138,21 +151,24 @@ impl<B: Backend> Api<B> {
             Acquire { mode, lease, wait, priority, lock_delay, metadata, ..Acquire::new(session, request, key) };
         if cancels {
             // The box keeps the future of every other acquire small.
-            return Box::pin(self.cancel_acquire(acquire, call.timeout)).await;
+            return Ok(Either::Right(Box::pin(self.cancel_acquire(acquire, call.timeout))));
         }
-        match self.write_acquire(acquire, call).await? {
+        let refusal = call.refusals();
+        Ok(Either::Left(self.write_acquire(acquire, call).map(move |outcome| match outcome? {
             Outcome::Granted(grant) => Reply::frequent(&Granted::from(&grant)),
-            other => Err(call.refusal(other)),
-        }
+            other => Err(refusal(other)),
+        })))
     }
 
     pub(crate) async fn release_lock(&self, name: Name, request: ReleaseLockRequest, call: &Call<'_>) -> CallResult {
         let lock_id = request.lock_id.0;
-        let call = &call.numbered(request.seq, request.low)?;
-        let request = self.request_id(call, "release", lock_id.session, &name, &lock_id);
+        let (request, refusal) = {
+            let call = call.numbered(request.seq, request.low)?;
+            (self.request_id(&call, "release", lock_id.session, &name, &lock_id), call.refusals())
+        };
         match self.release(request, Key::lock(name), lock_id, call).await? {
             Outcome::Released => Reply::frequent(&SUCCESS),
-            other => Err(call.refusal(other)),
+            other => Err(refusal(other)),
         }
     }
 
@@ -274,18 +290,19 @@ impl<B: Backend> Api<B> {
 
     /// Writes a command that may wait in a queue. Calls `cancel` if the client disconnects, or if the outcome stays
     /// unknown.
-    pub(crate) async fn write_or_cancel(
+    pub(crate) fn write_or_cancel(
         &self,
         command: Command,
         timeout: Duration,
         cancel: Option<impl FnOnce() + Send>,
-    ) -> Result<Outcome, Problem> {
-        let mut cancel = CancelOnDrop(cancel);
-        let answer = self.backend().execute(command, timeout).await;
-        if !matches!(answer, Ok(Outcome::Queued { .. }) | Err(Error::OutcomeUnknown)) {
-            cancel.0 = None;
-        }
-        Ok(answer?)
+    ) -> impl Future<Output = Result<Outcome, Problem>> {
+        let cancel = CancelOnDrop(cancel);
+        self.backend().execute(command, timeout).map(move |answer| {
+            if !matches!(answer, Ok(Outcome::Queued { .. }) | Err(Error::OutcomeUnknown)) {
+                cancel.disarm();
+            }
+            Ok(answer?)
+        })
     }
 
     /// One lock or election, if it is in use.
@@ -299,6 +316,12 @@ impl<B: Backend> Api<B> {
 
 /// Cancels a request when it is dropped, as all of a call is when its client disconnects.
 struct CancelOnDrop<F: FnOnce()>(Option<F>);
+
+impl<F: FnOnce()> CancelOnDrop<F> {
+    fn disarm(mut self) {
+        self.0 = None;
+    }
+}
 
 impl<F: FnOnce()> Drop for CancelOnDrop<F> {
     fn drop(&mut self) {

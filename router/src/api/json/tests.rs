@@ -40,7 +40,7 @@ prop_compose! {
 }
 
 fn check(document: &impl Json) {
-    assert_eq!(String::from_utf8(document.to_json()).unwrap(), serde_json::to_string(document).unwrap());
+    assert_eq!(str::from_utf8(&document.to_json()).unwrap(), serde_json::to_string(document).unwrap());
 }
 
 proptest! {

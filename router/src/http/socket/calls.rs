@@ -8,13 +8,10 @@ use std::{
 };
 
 use bytes::{BufMut, BytesMut};
-use futures_util::{
-    FutureExt, StreamExt,
-    future::{AbortHandle, Abortable, BoxFuture},
-    stream::FuturesUnordered,
-};
+use futures_util::FutureExt;
 use http::StatusCode;
-use tokio::task::coop;
+use smol_str::SmolStr;
+use tokio::{task::coop, time::Instant};
 use wardlock_link::internal::requests::Protocol;
 use wardlock_wire::internal::RequestOutcome;
 
@@ -22,11 +19,9 @@ use super::{
     Budget, TURN,
     budget::{Account, Charge},
     message::{self, Item, Request},
+    running::{KEPT, Running},
 };
-use crate::{
-    api::{Backend, Caller, Code, Problem, Reply, Route, read_window::SocketWindows},
-    random,
-};
+use crate::api::{Backend, Caller, Code, Problem, Reply, Route};
 
 /// The charge for a call beyond its input: its state, and an answer of up to [`SMALL_ANSWER_BYTES`].
 const CALL_BYTES: usize = 4 << 10;
@@ -42,9 +37,7 @@ const OVERLOADED: &str =
 pub(super) struct Calls<B> {
     caller: Arc<Caller<B>>,
     account: Account,
-    windows: Arc<SocketWindows>,
-    running: FuturesUnordered<Abortable<BoxFuture<'static, (u64, Reply)>>>,
-    in_flight: random::Map<u64, InFlight>,
+    running: Running<InFlight>,
     answers: VecDeque<Answer>,
     /// The charge for the answers in the message that is being written.
     writing: Charge,
@@ -54,11 +47,10 @@ pub(super) struct Calls<B> {
 }
 
 struct InFlight {
-    abort: AbortHandle,
     charge: Charge,
     kind: Kind,
     /// The body of a change without a key. Only a socket that is about to close looks for a `seq` in it.
-    unkeyed: Option<Arc<str>>,
+    unkeyed: Option<SmolStr>,
 }
 
 impl InFlight {
@@ -91,9 +83,7 @@ impl<B: Backend> Calls<B> {
         Calls {
             caller,
             account: Account::new(budget),
-            windows: Arc::default(),
-            running: FuturesUnordered::new(),
-            in_flight: random::Map::default(),
+            running: Running::new(),
             answers: VecDeque::new(),
             writing: Charge::default(),
             is_unauthenticated: false,
@@ -107,7 +97,7 @@ impl<B: Backend> Calls<B> {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty() && self.answers.is_empty()
+        self.running.is_empty() && self.answers.is_empty()
     }
 
     pub(super) fn reconnects(&self) -> bool {
@@ -116,12 +106,12 @@ impl<B: Backend> Calls<B> {
 
     /// Whether the client would lose nothing if the socket closed now.
     pub(super) fn can_move(&self) -> bool {
-        self.reconnects && self.in_flight.values().all(InFlight::is_repeatable)
+        self.reconnects && self.running.notes().all(|(_, call)| call.is_repeatable())
     }
 
     /// Whether only waits are left, which the client will send to its next gateway.
     pub(super) fn has_only_movable_waits(&self) -> bool {
-        let are_waits = self.in_flight.values().all(|call| matches!(call.kind, Kind::Acquire | Kind::Watch));
+        let are_waits = self.running.notes().all(|(_, call)| matches!(call.kind, Kind::Acquire | Kind::Watch));
         self.answers.is_empty() && are_waits && self.can_move()
     }
 
@@ -132,23 +122,23 @@ impl<B: Backend> Calls<B> {
 
     /// Starts or refuses the calls of a message, and returns their number.
     pub(super) fn start(&mut self, message: &[u8]) -> usize {
-        let mut items = 0;
+        let (arrived, mut items) = (Instant::now(), 0);
         message::parse(message, |item| {
             items += 1;
             match item {
                 Err(problem) => self.refuse(None, problem),
                 Ok((id, Ok(Item::Abandon))) => self.abandon(id),
-                Ok((id, _)) if self.in_flight.contains_key(&id) => {
+                Ok((id, _)) if self.running.contains(id) => {
                     self.refuse(None, Problem::field("id", format!("id: call {id} is still in flight")));
                 }
-                Ok((id, Ok(Item::Call(request)))) => self.start_call(id, request),
+                Ok((id, Ok(Item::Call(request)))) => self.start_call(id, request, arrived),
                 Ok((id, Err(problem))) => self.refuse(Some(id), problem),
             }
         });
         items
     }
 
-    fn start_call(&mut self, id: u64, request: Request<&str>) {
+    fn start_call(&mut self, id: u64, request: Request<&str>, arrived: Instant) {
         let bytes = CALL_BYTES + request.size();
         let Some(charge) =
             self.account.charge(bytes).or_else(|| request.is_urgent().then(|| self.account.force(bytes)))
@@ -168,34 +158,21 @@ impl<B: Backend> Calls<B> {
         };
         self.reconnects = self.reconnects || request.shows_retries();
         let is_unkeyed = !request.has_key() && !request.route.method().is_safe();
-        let Request { route, input } = request.into_owned();
-        let unkeyed = is_unkeyed.then(|| input.body());
-        let (caller, windows) = (Arc::clone(&self.caller), Arc::clone(&self.windows));
-        let run = async move {
-            let mut call = match input.call() {
-                Ok(call) => call,
-                Err(problem) => return (id, caller.gateway().refuse(Protocol::Socket, problem)),
-            };
-            call.client = Some(&*caller);
-            call.socket_windows = Some(&windows);
-            (id, caller.call(route, &mut call).await)
-        };
-        let (abort, registration) = AbortHandle::new_pair();
-        self.running.push(Abortable::new(run.boxed(), registration));
-        self.in_flight.insert(id, InFlight { abort, charge, kind, unkeyed });
+        let request = request.into_owned();
+        let unkeyed = is_unkeyed.then(|| request.input.body());
+        let call = run(Arc::clone(&self.caller), request, arrived);
+        self.running.insert(id, InFlight { charge, kind, unkeyed }, call);
     }
 
     fn abandon(&mut self, id: u64) {
-        if let Some(call) = self.in_flight.remove(&id) {
-            call.abort.abort();
+        if let Some(call) = self.running.remove(id) {
             self.account.refund(call.charge);
         }
     }
 
     /// Abandons the requests for locks and the watches, because their client has left.
-    pub(super) fn abandon_waits(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn abandon_waits(&mut self) {
         self.abandon_where(|kind| matches!(kind, Kind::Acquire | Kind::Watch));
-        self.poll(cx);
     }
 
     /// Runs the changes in flight to their end, without answers, and abandons all other calls.
@@ -210,8 +187,8 @@ impl<B: Backend> Calls<B> {
     }
 
     fn abandon_where(&mut self, is_chosen: fn(Kind) -> bool) {
-        let chosen = self.in_flight.iter().filter(|(_, call)| is_chosen(call.kind));
-        for id in chosen.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let chosen = self.running.notes().filter(|(_, call)| is_chosen(call.kind));
+        for id in chosen.map(|(id, _)| id).collect::<Vec<_>>() {
             self.abandon(id);
         }
     }
@@ -234,12 +211,10 @@ impl<B: Backend> Calls<B> {
     /// call would be polled in vain, and the answers could not be written. [`TURN`] takes its place.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) {
         let turn = poll_fn(|cx| {
+            self.running.collect_woken(cx);
             for _ in 0..TURN {
-                match self.running.poll_next_unpin(cx) {
-                    Poll::Ready(Some(Ok((id, reply)))) => self.finish(id, reply),
-                    Poll::Ready(Some(Err(_abandoned))) => {}
-                    Poll::Ready(None) | Poll::Pending => return Poll::Ready(()),
-                }
+                let Some((id, call, reply)) = self.running.next_result() else { return Poll::Ready(()) };
+                self.finish(id, call, reply);
             }
             Poll::Pending
         });
@@ -248,8 +223,7 @@ impl<B: Backend> Calls<B> {
         }
     }
 
-    fn finish(&mut self, id: u64, mut reply: Reply) {
-        let Some(InFlight { mut charge, kind, .. }) = self.in_flight.remove(&id) else { return };
+    fn finish(&mut self, id: u64, InFlight { mut charge, kind, .. }: InFlight, mut reply: Reply) {
         self.is_unauthenticated |= reply.status == StatusCode::UNAUTHORIZED;
         let bytes = reply.body.len();
         if bytes > SMALL_ANSWER_BYTES {
@@ -276,7 +250,8 @@ impl<B: Backend> Calls<B> {
         });
         let count = fitting.count().max(1).min(self.answers.len());
         if count == 0 {
-            self.shrink();
+            // The queue is not charged, so it must not keep the size of a burst.
+            self.answers.shrink_to(KEPT);
             return None;
         }
         Some(move |message: &mut BytesMut| {
@@ -289,13 +264,44 @@ impl<B: Backend> Calls<B> {
             message.put_u8(b']');
         })
     }
+}
 
-    /// Frees the tables after a burst, because they are not charged.
-    fn shrink(&mut self) {
-        const KEPT: usize = 256;
-        self.answers.shrink_to(KEPT);
-        if self.in_flight.capacity() > 8 * self.in_flight.len().max(KEPT) {
-            self.in_flight.shrink_to(KEPT);
-        }
+#[allow(clippy::manual_async_fn, reason = "an `async fn` would store the request twice")]
+fn run<B: Backend>(caller: Arc<Caller<B>>, request: Request<SmolStr>, arrived: Instant) -> impl Future<Output = Reply> {
+    async move {
+        let mut call = match request.input.call(arrived) {
+            Ok(call) => call,
+            Err(problem) => return caller.gateway().refuse(Protocol::Socket, problem),
+        };
+        caller.call(&request.route, &mut call).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::body::Incoming;
+
+    use super::*;
+    use crate::{Client, api::Api, http::Gateway};
+
+    /// The size of the future that a function of four arguments returns.
+    fn size<A, B, C, D, F: Future>(_: impl FnOnce(A, B, C, D) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// A limit is about 5 % above the size. To stay below it, box the rare path, or end a local before the `await`.
+    #[test]
+    fn the_futures_of_common_calls_stay_small() {
+        let sizes = [
+            (
+                "a call on a socket, with the read of a lock",
+                size(|(), caller, request, arrived| run::<Client>(caller, request, arrived)),
+                1_400,
+            ),
+            ("an HTTP request, with the read of a lock", size(Gateway::<Client>::handle_for::<Incoming>), 2_080),
+            ("an acquire", size(Api::<Client>::acquire_lock), 900),
+            ("a release", size(Api::<Client>::release_lock), 900),
+        ];
+        assert!(sizes.iter().all(|(_, size, limit)| size <= limit), "sizes and limits in bytes: {sizes:#?}");
     }
 }

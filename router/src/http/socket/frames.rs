@@ -220,7 +220,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
 }
 
 fn protocol() -> WebSocketContext {
-    let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(0);
+    // tungstenite fills its buffer with zeros before each read, so the buffer has room for only a few calls.
+    let config = WebSocketConfig::default().read_buffer_size(512).write_buffer_size(0);
     WebSocketContext::new(Role::Server, Some(config))
 }
 

@@ -3,7 +3,7 @@
 //! A message of well-formed calls is parsed in one pass. Any other is parsed again item by item, so that each error
 //! names its call and its field.
 
-use std::{borrow::Cow, fmt, io::Write, marker::PhantomData, sync::Arc, time::Duration};
+use std::{borrow::Cow, fmt, io::Write, marker::PhantomData, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 use http::Method;
@@ -12,6 +12,8 @@ use serde::{
     de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
 use serde_json::value::RawValue;
+use smol_str::SmolStr;
+use tokio::time::Instant;
 
 use crate::api::{
     Call, Code, Problem, Reply, Route,
@@ -138,7 +140,7 @@ pub(super) struct Request<T> {
 
 /// The input of a call.
 pub(super) struct Arguments<T> {
-    query: String,
+    query: SmolStr,
     body: T,
     key: Option<String>,
     timeout: Option<Duration>,
@@ -216,7 +218,7 @@ fn request<'a>(
         _ => {}
     }
     let timeout = timeout.value().map(|timeout| Duration::from_millis(timeout.0));
-    let input = Arguments { query: query.to_owned(), body: body.unwrap_or_default(), key: key.value(), timeout };
+    let input = Arguments { query: query.into(), body: body.unwrap_or_default(), key: key.value(), timeout };
     Ok(Request { route, input })
 }
 
@@ -255,7 +257,7 @@ impl Request<&str> {
     }
 
     /// Copies the body. A share of the message would be cheaper, but one long wait would keep all of it in memory.
-    pub(super) fn into_owned(self) -> Request<Arc<str>> {
+    pub(super) fn into_owned(self) -> Request<SmolStr> {
         let Arguments { query, body, key, timeout } = self.input;
         Request { route: self.route, input: Arguments { query, body: body.into(), key, timeout } }
     }
@@ -269,13 +271,13 @@ pub(super) fn has_seq(body: &str) -> bool {
             .is_ok_and(|mut body| take_json(&mut body, "seq").is_some_and(|seq| seq != "null"))
 }
 
-impl Arguments<Arc<str>> {
-    pub(super) fn body(&self) -> Arc<str> {
-        Arc::clone(&self.body)
+impl Arguments<SmolStr> {
+    pub(super) fn body(&self) -> SmolStr {
+        self.body.clone()
     }
 
-    pub(super) fn call(&self) -> Result<Call<'_>, Problem> {
-        let mut call = Call::new(&self.query, self.body.as_bytes());
+    pub(super) fn call(&self, arrived: Instant) -> Result<Call<'_>, Problem> {
+        let mut call = Call::arrived_at(arrived, &self.query, self.body.as_bytes());
         call.on_socket = true;
         let call = self.timeout.map_or(call, |timeout| call.with_timeout(timeout));
         self.key.as_ref().map_or(Ok(call), |key| call.with_key(key.as_bytes()))

@@ -126,9 +126,9 @@ impl ShardRouter {
         // It must not queue behind a flood of other calls.
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let witnessed = self.witnessed(node, body);
-        let direct = self.send_attempt(node, lane, witnessed.as_ref().unwrap_or(body), is_retry);
-        let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, body, is_retry) {
+        let witness = self.witness(node, body);
+        let direct = request.with_witness(witness, |body| self.send_attempt(node, lane, body, is_retry));
+        let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, request.body(), is_retry) {
             Some((detour, reply)) => (Some(detour), reply, 2),
             None => (None, direct, 1),
         };

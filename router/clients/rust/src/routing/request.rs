@@ -1,6 +1,6 @@
 //! A request to a shard: what is sent, to which shard, and how long its answer may take.
 
-use std::time::Duration;
+use std::{mem, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wardlock_link::internal::requests::trace;
@@ -10,11 +10,11 @@ use wardlock_protocol::{
     internal::{Command, Outcome, Query},
 };
 use wardlock_wire::{
-    access::AccessCall,
-    internal::{Body, ClientCall, Op, Response, is_urgent, operation},
+    access::{AccessCall, Credential},
+    internal::{Body, ClientCall, Op, RelayCall, Response, Witness, is_urgent, operation},
 };
 
-use super::{ShardRouter, route_table::Target};
+use super::route_table::Target;
 use crate::clock::BootTime;
 
 /// How long a node may take to answer a call that it has no reason to hold, before another node is asked. Calls with a
@@ -73,9 +73,35 @@ impl ShardRequest {
         ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT), finishes: false }
     }
 
-    /// This request with the router's credential, if that has one.
-    pub(crate) fn for_caller_of(self, router: &ShardRouter) -> ShardRequest {
-        ShardRequest { body: router.for_caller(self.body), ..self }
+    /// Adds the caller's credential to the message, if there is one.
+    pub(crate) fn add_credential(&mut self, credential: Option<&Arc<Credential>>) {
+        if let Some(credential) = credential {
+            self.change_body(|body| body.on_behalf_of(credential));
+        }
+    }
+
+    /// Removes the credential that [`ShardRequest::add_credential`] has added.
+    pub(crate) fn remove_credential(&mut self) {
+        if matches!(self.body, Body::For(..)) {
+            self.change_body(|body| if let Body::For(_, call) = body { Body::from(*call) } else { body });
+        }
+    }
+
+    /// Lends the message to `send`, with the witness if there is one. Only a call to a shard can have a witness.
+    pub(super) fn with_witness<T>(&mut self, witness: Option<Witness>, send: impl FnOnce(&Body) -> T) -> T {
+        let Some(witness) = witness else { return send(&self.body) };
+        self.change_body(|body| Body::Witnessed(witness, RelayCall::of(body).expect("it is a call to a shard")));
+        let sent = send(&self.body);
+        self.change_body(|body| if let Body::Witnessed(_, call) = body { call.into() } else { body });
+        sent
+    }
+
+    fn change_body(&mut self, change: impl FnOnce(Body) -> Body) {
+        self.body = change(mem::replace(&mut self.body, Body::Status));
+    }
+
+    pub(super) fn body(&self) -> &Body {
+        &self.body
     }
 
     /// The message, for a change of its credential.

@@ -32,7 +32,7 @@
 use std::{
     future::Future,
     pin::{Pin, pin},
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -44,7 +44,10 @@ use wardlock_link::{
     random,
 };
 use wardlock_placement::{MapVersion, NodeId};
-use wardlock_wire::internal::{Body, Op, Refusal, Response};
+use wardlock_wire::{
+    access::Credential,
+    internal::{Body, Op, Refusal, Response},
+};
 
 use super::{
     ShardRouter,
@@ -108,6 +111,9 @@ pub(crate) struct CallFuture<'a> {
     timeout: Duration,
     /// The request, until it is answered or retried.
     request: Option<ShardRequest>,
+    /// The caller's credential. The request contains it only while it is sent, and in retries, because a request with a
+    /// credential is boxed, and the box would cost each answer a cache miss.
+    credential: Option<Arc<Credential>>,
     first_attempt: Option<Attempt>,
     retries: Option<BoxFuture<'a, Result<ShardReply, Error>>>,
 }
@@ -116,13 +122,15 @@ impl Future for CallFuture<'_> {
     type Output = Result<ShardReply, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let CallFuture { router, timeout, request, first_attempt, retries } = &mut *self;
+        let CallFuture { router, timeout, request, credential, first_attempt, retries } = &mut *self;
         if let Some(sending) = request {
-            let answer_timeout = sending.answer_timeout(*timeout);
             let began = first_attempt.as_ref().map_or_else(Instant::now, |attempt| attempt.began);
-            let deadline = began + (*timeout).min(FOREVER);
+            let deadline = || began + (*timeout).min(FOREVER);
             if first_attempt.is_none() {
-                *first_attempt = router.attempt(sending, None, began, deadline, answer_timeout, None);
+                sending.add_credential(credential.as_ref());
+                let answer_timeout = sending.answer_timeout(*timeout);
+                *first_attempt = router.attempt(sending, None, began, deadline(), answer_timeout, None);
+                sending.remove_credential();
             }
             let answered = match first_attempt {
                 Some(attempt) => ready!(attempt.poll(context, Some(attempt.due))),
@@ -136,7 +144,9 @@ impl Future for CallFuture<'_> {
                 }
                 (attempt, answered) => attempt.map(|attempt| (attempt, answered)),
             };
-            *retries = request.take().map(|request| router.retry(request, last_attempt, deadline, answer_timeout));
+            sending.add_credential(credential.as_ref());
+            let answer_timeout = sending.answer_timeout(*timeout);
+            *retries = request.take().map(|request| router.retry(request, last_attempt, deadline(), answer_timeout));
         }
         match retries {
             Some(retries) => retries.as_mut().poll(context),
@@ -151,7 +161,8 @@ impl ShardRouter {
         CallFuture {
             router: self,
             timeout,
-            request: Some(request.for_caller_of(self)),
+            request: Some(request),
+            credential: self.credentials.current(),
             first_attempt: None,
             retries: None,
         }

@@ -4,7 +4,7 @@
 //! after the call has begun. So each attempt reads it anew.
 
 use wardlock_placement::{GroupId, NodeId};
-use wardlock_wire::internal::{Body, Op, RelayCall, Witness, shard_call};
+use wardlock_wire::internal::{Body, Op, Witness, shard_call};
 
 use super::Routing;
 use crate::Client;
@@ -18,11 +18,10 @@ pub fn set_witnesses(client: &Client, witnesses: Witnesses) {
 }
 
 impl Routing {
-    /// Returns the call with a witness, if it is a linearizable read and there is one.
-    pub(super) fn witnessed(&self, to: NodeId, body: &Body) -> Option<Body> {
+    /// Returns the witness for a call, if it is a linearizable read and there is one.
+    pub(super) fn witness(&self, to: NodeId, body: &Body) -> Option<Witness> {
         let witnesses = self.witnesses.get()?;
         let (group, Op::Read(_) | Op::Marked(_)) = shard_call(body)? else { return None };
-        let witness = witnesses(group, to)?;
-        Some(Body::Witnessed(witness, RelayCall::of(body.clone())?))
+        witnesses(group, to)
     }
 }

@@ -132,7 +132,8 @@ impl ShardRouter {
     ) -> Result<Aged, Error> {
         let began = Instant::now();
         let mut call = RetryState::new(deadline, PAUSE_MAX, "no shard map yet");
-        let mut request = ShardRequest::op(Op::Stale { query: query.clone(), max_age_ms }).for_caller_of(self);
+        let mut request = ShardRequest::op(Op::Stale { query: query.clone(), max_age_ms });
+        request.add_credential(self.credentials.current().as_ref());
         let (mut next, mut tries, mut answer_timeout) = (None, 0, FIRST_TIMEOUT);
         loop {
             let routes = self.routes();
