@@ -119,7 +119,7 @@ test("the search and every filter find any part of a name, in any case", async (
   await sees(page, "Nothing has happened");
   await addEverything("only-hay", {});
   await addEverything("a-needle-b", {});
-  for (const route of ["events?q=NEEDLE", "locks", "waits", "sessions", "elections", "config", "services"]) {
+  for (const route of ["events?q=NEEDLE", "locks", "waits", "sessions", "elections", "jobs", "config", "services"]) {
     await visit(page, route);
     await page.getByLabel(/^Filter by/).fill("NEEDLE");
     await page.waitForURL(/NEEDLE$/);
@@ -131,6 +131,7 @@ test("the search and every filter find any part of a name, in any case", async (
     "Locks",
     "Sessions",
     "Elections",
+    "Jobs",
     "Configuration",
     "Services",
   ]);
@@ -146,7 +147,9 @@ test("a value is on no page until it is asked for, and is hidden again on the ne
     if (request.url().includes("?raw")) valueReads++;
   });
   const hasSecret = async () => (await page.content()).includes("hunter2");
-  for (const route of ["sessions?client=vault", "search?q=vault", ...details]) {
+  // A job has no metadata.
+  const withMetadata = details.filter((route) => !route.endsWith("/vaultj"));
+  for (const route of ["sessions?client=vault", "search?q=vault", ...withMetadata]) {
     await visit(page, route);
     assert.deepEqual([await hasSecret(), valueReads], [false, 0], route);
     if (!route.startsWith("config")) await sees(page, "app-1");
