@@ -3,8 +3,8 @@ module example.invalid/wardlock/router/clients/go/examples/operator
 go 1.26.0
 
 require (
-	example.invalid/wardlock/router/clients/go v0.5.0
-	example.invalid/wardlock/router/clients/go/kubelock v0.5.0
+	example.invalid/wardlock/router/clients/go v0.6.0
+	example.invalid/wardlock/router/clients/go/kubelock v0.6.0
 	k8s.io/client-go v0.37.0
 	sigs.k8s.io/controller-runtime v0.25.3
 )

@@ -46,7 +46,7 @@ from ._runner import Operation
 from ._types import Entry, Event, Health, Holder, Instance, Kind, Leader, Mode
 from ._watch import Watch
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "AuthError",

@@ -67,7 +67,7 @@ public final class Benchmark {
 
     private static Library wardlock(String address) {
         var client = Wardlock.connect("http://" + address);
-        return new Library("wardlock-client 0.5.0", name -> client.lock(name).close());
+        return new Library("wardlock-client 0.6.0", name -> client.lock(name).close());
     }
 
     /** All locks share one lease, like the locks of one session. It is longer than the run. */
