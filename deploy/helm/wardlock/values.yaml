@@ -34,7 +34,7 @@ storage:
   className: ""
 
 # Of each node. There is no CPU limit, because a throttled leader misses its heartbeats. For 100,000 operations/s,
-# request 8 CPUs (CONFIG.md, "Threads").
+# request 4 cores of a recent CPU, or 8 or more of an older one. A vCPU is often half a core (CONFIG.md, "Threads").
 resources:
   requests: {cpu: "1", memory: 2Gi}
   limits: {memory: 2Gi}
