@@ -56,7 +56,8 @@ impl Running {
         called: &'static str,
     ) -> Result<Running, Failure> {
         let (terminal, inherited) = (Terminal::ours(), descendants(&[]));
-        adopt_orphans();
+        // If a sandbox refuses this, the command's process group is still supervised, as it is on macOS.
+        let _ = adopt_orphans();
         let spawn = || {
             let (channel, stdin) = Channel::pair()?;
             let mut guardian = own_binary(GUARDIAN)?;

@@ -29,7 +29,7 @@ use wardlock_client::{BootClock, Clock};
 use wardlock_router::internal::os::system;
 
 use super::{
-    process_tree::{adopt_orphans, descendants},
+    process_tree::descendants,
     protocol::{Channel, Report, Request, Start},
     supervisor::{Ended, Order, Supervisor, View},
 };
@@ -96,7 +96,7 @@ async fn guard() -> Result<ExitCode, Failure> {
         channel.send(&Report::Done { code: Code::Lost.status(), lost: true }).await;
         return Ok(ExitCode::SUCCESS);
     }
-    let adopts_orphans = adopt_orphans();
+    let adopts_orphans = system().adopt_orphans().unwrap_or(false);
     let group = spawn(&start.command, stdin).map_err(|e| Failure::error(format!("cannot start the command: {e}")))?;
     channel.send(&Report::WantsTerminal(group.as_raw_nonzero().get())).await;
     let mut guardian = Guardian {

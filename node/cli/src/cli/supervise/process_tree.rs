@@ -3,7 +3,7 @@
 //! A process can leave its group and its session, but not its ancestry: if its parent ends, the nearest *subreaper*
 //! above it adopts it. So the descendants of a subreaper are all that it has ever started and that still exists.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use wardlock_router::internal::os;
@@ -34,10 +34,12 @@ impl Process {
     }
 }
 
-/// Makes this process a subreaper, and returns whether it is one. macOS has none, and a sandbox such as gVisor may refuse
-/// the call.
-pub fn adopt_orphans() -> bool {
-    os::system().adopt_orphans().unwrap_or(false)
+/// Makes this process a subreaper, if the system has them.
+///
+/// # Errors
+/// If the system refuses it, as a sandbox such as gVisor may.
+pub fn adopt_orphans() -> io::Result<()> {
+    os::system().adopt_orphans().map(drop)
 }
 
 /// Returns the descendants of this process, parents first, without the `spared` ones and theirs.
