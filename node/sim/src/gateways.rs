@@ -36,7 +36,8 @@ use crate::{
 
 /// The time from the start of a shutdown to the end of the process.
 const SHUTDOWN: Duration = Duration::from_millis(1_100);
-/// Each share of the memory of every third gateway, in bytes. It is so small that the workload reaches its limits.
+/// Each share of the memory of every third gateway during the faults, in bytes. It is so small that the workload reaches
+/// its limits.
 const SCARCE_SHARE: usize = 2 << 10;
 
 /// The protocol of a connection.
@@ -68,6 +69,15 @@ struct Process {
     fronts: Fronts,
     is_paused: watch::Sender<bool>,
     dead: CancellationToken,
+}
+
+/// Makes a gateway short of memory while the faults last. It refuses some pages of watches for all that time.
+async fn starve(memory: GatewayMemory, mut is_faulty: watch::Receiver<bool>) {
+    if is_faulty.wait_for(|is_faulty| *is_faulty).await.is_ok() {
+        memory.set_share(SCARCE_SHARE);
+        let _ = is_faulty.wait_for(|is_faulty| !is_faulty).await;
+        memory.resize(u64::MAX);
+    }
 }
 
 impl Gateways {
@@ -142,7 +152,7 @@ impl Gateways {
         let client = environment::client(transport, self.seeds.iter().cloned(), clock);
         let memory = GatewayMemory::new(&client, u64::MAX);
         if connection.is_multiple_of(3) {
-            memory.set_share(SCARCE_SHARE);
+            tokio::spawn(starve(memory.clone(), self.is_faulty.subscribe()));
         }
         let fronts = Fronts::new(client, info, memory);
         Arc::new(Process {
