@@ -6,17 +6,20 @@
 //! preallocated `reserve` files, which each start creates. The JSON file of the same name lists what must be found in
 //! it.
 //!
-//! `0.0.1.tar.gz` has cluster version 1, `0.4.0.tar.gz` and `0.4.0-etcd.tar.gz` have 5, those of 0.5.0 have 6, and the
-//! others have 2. In those named `-access`, which have at least 3, the path under `denied` gets 403.
+//! `0.0.1.tar.gz` has cluster version 1, `0.4.0.tar.gz` and `0.4.0-etcd.tar.gz` have 5, those of 0.5.0 have 6,
+//! `0.6.0.tar.gz` has 7, and the others have 2. In those named `-access`, which have at least 3, the path under `denied`
+//! gets 403.
 //! `0.4.0-etcd.tar.gz` was written after an etcd lock, a `Put` on it and a waiting campaign. `0.5.0.tar.gz` has two jobs
-//! in a snapshot of format 8, and `0.5.0-jobs.tar.gz` has eight there and one that is only in the log.
+//! in a snapshot of format 8, and `0.5.0-jobs.tar.gz` has eight there and one that is only in the log. `0.6.0.tar.gz` has
+//! a snapshot of format 9, with a job that a session has acquired but not started.
 //!
 //! `0.2.0.backup` is a backup of the cluster `sample`, which `backup.rs` restores. It has `payments/rate` with three
 //! versions, a binary value, an empty one, a deleted path, a webhook with an owner and a dead letter, a policy in mode
 //! `on`, and the session `nightly-job` with a TTL of 600 seconds and a lock-delay of 30. `0.2.0-config.backup` has 40
 //! paths, and `0.2.0-config.json` gives the value and the number of versions of each. `0.3.0-config.backup` is of the
 //! same kind, but compressed, and encrypted to the throw-away key `0.3.0-config.identity`. `0.5.0-config.backup` has
-//! format 2, and also the jobs of `0.5.0.json`. So has `0.5.0-jobs-config.backup`, with those of `0.5.0-jobs.json`.
+//! format 2, and also the jobs of `0.5.0.json`. So has `0.5.0-jobs-config.backup`, with those of `0.5.0-jobs.json`,
+//! and `0.6.0-config.backup`, with those of `0.6.0.json`.
 //!
 //! Each `.surface.txt` lists the interface of its release, one item a line. A flag may live on as a hidden alias.
 //!
@@ -188,6 +191,11 @@ fn data_of_0_5_0_keeps_a_job_that_is_only_in_its_log() {
 }
 
 #[test]
+fn data_of_0_6_0_is_whole() {
+    opens_whole("0.6.0");
+}
+
+#[test]
 fn a_backup_of_0_2_0_restores_every_value_with_its_versions() {
     restores_whole("0.2.0-config", None);
 }
@@ -203,6 +211,15 @@ fn a_backup_of_0_5_0_restores_its_values_and_jobs() {
         let fleet = restores_whole(&format!("{name}-config"), None);
         assert_jobs(&fleet.http(1, "GET", "/jobs", &Value::Null).json(), &contents(name));
     }
+}
+
+#[test]
+fn a_backup_of_0_6_0_restores_its_values_and_jobs() {
+    let fleet = restores_whole("0.6.0-config", None);
+    let mut holds = contents("0.6.0");
+    // A backup has only the jobs that have started.
+    holds["jobs"].as_object_mut().unwrap().remove("{cron}/claimed");
+    assert_jobs(&fleet.http(1, "GET", "/jobs", &Value::Null).json(), &holds);
 }
 
 /// Returns the restored cluster.

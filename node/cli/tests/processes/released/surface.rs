@@ -125,7 +125,7 @@ fn metrics(dev: &Dev) -> BTreeSet<String> {
 
 /// The lines of all releases' lists, each once.
 fn released() -> String {
-    let lists = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"].map(|version| {
+    let lists = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"].map(|version| {
         let list = std::fs::read_to_string(sample(&format!("{version}.surface.txt"))).unwrap();
         assert!(list.lines().count() > 2_000, "the list of {version} is incomplete");
         list
