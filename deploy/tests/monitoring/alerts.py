@@ -29,6 +29,10 @@ def faster(text):
         least = 1 if found[1] != "for: " else 5 if found[3] == "s" else 7
         return f"{found[1]}{max(seconds, least)}s"
 
+    # NoRouter waits until ShardsDown has fired, which can depend on five real seconds of a member's silence.
+    # RequestsFail in turn waits for NoRouter.
+    for alert in ("NoRouter", "RequestsFail"):
+        text = re.sub(rf"(alert: Wardlock{alert}\n.*?for: )1m", r"\g<1>8m", text, count=1, flags=re.DOTALL)
     text = re.sub(r"(for: |interval: |offset |\[)(\d+)([smh])\b", scale, text).replace("> 300", f"> {300 // SPEED}")
     # All clusters share a few cores, so they get an objective that they can meet.
     return text.replace("vector(0.01)", "vector(0.1)")
