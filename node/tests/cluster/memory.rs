@@ -3,14 +3,20 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wardlock_client::{Client, Error};
+use wardlock_client::{
+    Client, Error,
+    raw::{AcquireSetError, SetId},
+};
 use wardlock_machine::internal::*;
 use wardlock_node::internal::{memory_used, set_memory};
 use wardlock_placement::{Level, NodeId};
 use wardlock_wire::KeptAlive;
 
 use crate::members::settle;
-use crate::support::{Cluster, TIMEOUT, findings, heavy_acquire, holder_count, open_session, paused};
+use crate::sets::{names_of_all_shards, set_request};
+use crate::support::{
+    Cluster, TIMEOUT, acquire, findings, heavy_acquire, holder_count, lock_request, open_session, paused,
+};
 
 const BUDGET: u64 = 1 << 20;
 const SMALL: NodeId = NodeId(3);
@@ -73,6 +79,45 @@ fn a_leak_stops_at_the_budget_of_a_node_that_is_down() {
         sleep(A_WHILE).await;
         assert_eq!(findings(&cluster, &client).await, "");
         open_session(&client, 10_000).await;
+    });
+}
+
+#[test]
+fn a_full_cluster_confirms_only_the_cancels_that_a_late_copy_cannot_undo() {
+    paused(async {
+        let (cluster, client) = with_a_small_node(Cluster::start().await).await;
+        let names = names_of_all_shards(&client, "used/");
+        // Each of these sessions is attached to one shard.
+        let mut sessions = Vec::new();
+        for name in &names {
+            let session = open_session(&client, 600_000).await;
+            client.shards().write(acquire(&client, session, name, 0), TIMEOUT).await.unwrap();
+            sessions.push(session);
+        }
+        let (unused, leaking) = (open_session(&client, 600_000).await, open_session(&client, 600_000).await);
+        fill(&client, |n| heavy_acquire(&client, leaking, &format!("jobs/{n}"))).await;
+        set_memory(&cluster.hosts[&SMALL].0, None, Some(BUDGET / 2));
+        sleep(A_WHILE).await;
+
+        let cancel = async |request: &Acquire| client.shards().cancel_acquire_now(request.clone(), TIMEOUT).await;
+        let attached = lock_request(&client, sessions[0], &format!("{{{}}}/other", names[0]), 0);
+        let unattached = lock_request(&client, unused, "free", 0);
+        assert_eq!(cancel(&attached).await, Ok(Outcome::Cancelled));
+        assert!(matches!(cancel(&unattached).await, Err(Error::OverQuota(_))));
+        for session in sessions {
+            let set = set_request(session, &names_of_all_shards(&client, "set/"), Duration::ZERO);
+            let cancelled = client.raw().cancel_set(set, SetId::Keyed(1)).await;
+            assert!(matches!(cancelled, Err(AcquireSetError::Call(Error::OverQuota(_)))), "{cancelled:?}");
+        }
+
+        set_memory(&cluster.hosts[&SMALL].0, None, None);
+        sleep(A_WHILE).await;
+        cancel(&unattached).await.unwrap();
+        for late in [attached, unattached] {
+            let key = late.key.clone();
+            client.shards().write(Command::Acquire(late), TIMEOUT).await.unwrap();
+            assert_eq!(holder_count(&client, key.name.as_str()).await, 0);
+        }
     });
 }
 

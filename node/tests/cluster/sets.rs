@@ -30,7 +30,7 @@ use crate::support::{Cluster, SHARDS, TIMEOUT, key, open_session, paused};
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 /// Two names of each shard with this prefix, in the order of names.
-fn names_of_all_shards(client: &Client, prefix: &str) -> Vec<String> {
+pub(crate) fn names_of_all_shards(client: &Client, prefix: &str) -> Vec<String> {
     let map = client.raw().shard_map();
     let mut found: BTreeMap<GroupId, u32> = BTreeMap::new();
     let candidates = (100..).map(|n| format!("{prefix}n{n}"));
@@ -43,7 +43,11 @@ fn names_of_all_shards(client: &Client, prefix: &str) -> Vec<String> {
     fits.take(2 * SHARDS as usize).collect()
 }
 
-fn set_request(session: wardlock_machine::SessionId, names: &[impl AsRef<str>], wait: Duration) -> LockSetRequest {
+pub(crate) fn set_request(
+    session: wardlock_machine::SessionId,
+    names: &[impl AsRef<str>],
+    wait: Duration,
+) -> LockSetRequest {
     LockSetRequest {
         session,
         members: names.iter().map(|name| Member { key: key(name.as_ref()), mode: Mode::Exclusive }).collect(),

@@ -71,7 +71,14 @@ impl Raw<'_> {
             }
             _ => {}
         }
-        self.client.withdraw_rounds(&request, &ids).await.or(Err(Error::OutcomeUnknown.into()))
+        let parts = divide(self.client, &request, &ids, ATTACH)?;
+        let refusals = try_join_all(parts.into_iter().map(|part| self.client.ensure_attached(part))).await;
+        let refusals = refusals.or(Err(Error::OutcomeUnknown))?;
+        self.client.withdraw_rounds(&request, &ids).await.or(Err(Error::OutcomeUnknown))?;
+        match refusals.into_iter().flatten().next() {
+            Some(refusal) => Err(refusal.into()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -173,22 +180,21 @@ impl Client {
         }
     }
 
-    /// Makes the part's shard store the withdrawals, so that a late request reserves nothing there.
-    async fn ensure_attached(&self, mut part: Part) -> Result<(), Error> {
+    /// Makes the part's shard store the withdrawals, so that a late request reserves nothing there. Returns the refusal
+    /// of a shard that has no room for that. The other parts must be withdrawn even then.
+    async fn ensure_attached(&self, mut part: Part) -> Result<Option<Error>, Error> {
         if self.shards().finish(withdraw(&part), TIMEOUT).await? != Outcome::NotAttached {
-            return Ok(());
+            return Ok(None);
         }
         part.command.continue_call();
         match self.attach(part).await {
-            // These must not stop a cancel. Without its first part, the set is never claimed.
-            Err(AcquireSetError::Call(Error::OverQuota(_) | Error::DiskFull)) => Ok(()),
+            Err(AcquireSetError::Call(refusal @ (Error::OverQuota(_) | Error::DiskFull))) => Ok(Some(refusal)),
             Err(AcquireSetError::Call(error)) if !error.is_access_error() => Err(error),
-            _ => Ok(()),
+            _ => Ok(None),
         }
     }
 
     async fn withdraw_rounds(&self, request: &LockSetRequest, ids: &SetRequestIds) -> Result<(), Error> {
-        try_join_all(divide(self, request, ids, ATTACH)?.into_iter().map(|part| self.ensure_attached(part))).await?;
         self.withdraw_round(request, ids, 0, true).await?;
         for round in (2..ROUNDS).step_by(2) {
             match self.marker(&first_part(self, request, ids, CANCELLED + round)?).await? {

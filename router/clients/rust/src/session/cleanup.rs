@@ -305,15 +305,20 @@ async fn release_converted(router: &ShardRouter, mut convert: Convert) -> Result
 }
 
 /// Repeats a cancelled request. An expired token, a quota or a full disk refuses it only if the shard has not seen it. It
-/// has no grant then, and is withdrawn so that it cannot get one later.
+/// has no grant then, and is withdrawn so that it cannot get one later. A shard to which the session is not attached
+/// cannot store that, so the refusal stands: a late copy of the request may arrive when there is room again.
 async fn repeat(
     router: &ShardRouter,
     command: Command,
     (session, request, key): (SessionId, RequestId, &Key),
 ) -> Result<Outcome, Error> {
     match write(router, command).await {
-        Err(Error::CredentialExpired | Error::OverQuota(_) | Error::DiskFull) => {
-            write(router, Command::Withdraw { session, request, key: key.clone() }).await
+        Err(refusal @ (Error::CredentialExpired | Error::OverQuota(_) | Error::DiskFull)) => {
+            match write(router, Command::Withdraw { session, request, key: key.clone() }).await? {
+                // An expired token also stops the late copy.
+                Outcome::NotAttached if refusal != Error::CredentialExpired => Err(refusal),
+                outcome => Ok(outcome),
+            }
         }
         result => result,
     }
