@@ -178,8 +178,10 @@ impl HealthRecord {
     /// The nodes that have a symptom, or are still avoided because of one.
     pub fn troubles(&self, now: Duration) -> BTreeMap<NodeId, Trouble> {
         let trouble = |(&node, history): (&NodeId, &History)| {
-            let held = history.hold.filter(|hold| now < hold.until).map(|hold| hold.symptom);
-            let present = self.symptom(node, now).map(|(symptom, _)| symptom);
+            let (present, stands_out) = self.symptom(node, now).unzip();
+            // Only its reports extend a hold, and a node that comes and goes may be silent for longer than a short one.
+            let held = history.hold.filter(|hold| now < hold.until || stands_out == Some(true));
+            let held = held.map(|hold| hold.symptom);
             Some((
                 node,
                 Trouble { symptom: present.or(held)?, is_present: present.is_some(), is_avoided: held.is_some() },
@@ -300,6 +302,16 @@ mod tests {
         assert_eq!(three.record.outliers(three.now), BTreeSet::new());
         let nearer = Condition { round_trip: SLOW, ..well };
         assert_eq!(three.run(100, nearer, nearer), 17);
+    }
+
+    #[test]
+    fn a_short_hold_does_not_end_between_two_reports() {
+        let (mut three, well) = (Three::new(), Condition::default());
+        three.record.thresholds.hold = Duration::from_secs(3);
+        three.run(1, well, Condition { is_disk_low: true, ..well });
+        three.now += Duration::from_secs(5);
+        assert!(three.third().is_some_and(|trouble| trouble.is_avoided));
+        assert_eq!(three.run(1, well, well), 0);
     }
 
     #[test]
