@@ -76,6 +76,8 @@ pub(crate) async fn leak_and_recover(client: &Client, cluster: &Cluster, random:
         let closed = client.shards().write(Command::CloseSession { session }, TIMEOUT).await;
         closed.map_err(|error| format!("a full cluster does not close a session: {error}"))?;
     }
+    // A replica that moves later would start from a snapshot or a log with the leak, and fill its new node for a moment.
+    cluster.hosts().for_each(|(node, _)| cluster.compact(node));
     // The run's last writes show that service has returned.
     sleep(2 * TIMEOUT).await;
     cluster.run_log.count("leaks refused", 1);
