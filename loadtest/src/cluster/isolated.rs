@@ -57,6 +57,8 @@ pub(crate) struct Setup {
     pub(crate) hardware: Hardware,
     /// Whether the nodes serve HTTP, Redis and etcd.
     pub(crate) gateways: bool,
+    /// Whether the gateways keep their connections for ever, for clients that do not reconnect.
+    pub(crate) keeps_connections: bool,
 }
 
 /// The places of all nodes, spares included, and their programs.
@@ -69,6 +71,7 @@ pub(super) struct Layout {
     /// The words in front of each command.
     prefix: String,
     gateways: bool,
+    keeps_connections: bool,
     shards: u32,
     zones: u32,
     listen: BTreeMap<u32, SocketAddr>,
@@ -114,6 +117,9 @@ impl Layout {
         if self.gateways {
             let [http, redis, etcd] = gateway(self.listen[&id]);
             let _ = writeln!(text, "listen_http = \"{http}\"\nredis_listen = \"{redis}\"\netcd_listen = \"{etcd}\"");
+        }
+        if self.keeps_connections {
+            text += "max_connection_age = 0\n";
         }
         if founders == 0 {
             let seeds: Vec<String> = self.public.values().map(SocketAddr::to_string).collect();
@@ -174,6 +180,7 @@ impl Cluster {
             outdated,
             prefix,
             gateways,
+            keeps_connections: setup.keeps_connections,
             shards,
             zones: setup.zones,
             listen,
@@ -314,6 +321,7 @@ mod tests {
             outdated: [1].into(),
             prefix: String::new(),
             gateways: false,
+            keeps_connections: false,
             shards: 8,
             zones: 0,
             listen: [(1, at(8)), (2, at(9)), (3, at(10))].into(),

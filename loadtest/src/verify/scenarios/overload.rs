@@ -76,7 +76,7 @@ pub(crate) async fn command(options: &OverloadArgs) -> anyhow::Result<ExitCode> 
     options.html.as_deref().map_or(Ok(()), writable)?;
     wardlock_router::open_files::raise();
     let hardware = Hardware { fsync: FSYNC, disk_mib: options.disk_mib, memory_mib: None };
-    let setup = Setup { hardware, gateways: true, ..Setup::default() };
+    let setup = Setup { hardware, gateways: true, keeps_connections: true, ..Setup::default() };
     // A control group can be removed only after its process.
     let mut quotas = Vec::new();
     let scenario = async |cluster: &mut Cluster, client: Client| {
