@@ -117,6 +117,8 @@ fn a_healthy_start_logs_no_warning_about_connections() {
     assert!(dev.stop().success());
     for node in 1..=3 {
         let log = fs::read_to_string(dir.path().join(format!("node-{node}.log"))).unwrap();
-        assert!(log.contains("listens at") && !log.contains("refused a connection"), "{log}");
+        // While all nodes stop at once, two of them can briefly disagree about the last start of the third.
+        let (running, _) = log.split_once("draining").unwrap_or((&log, ""));
+        assert!(running.contains("listens at") && !running.contains("refused a connection"), "{log}");
     }
 }
