@@ -219,6 +219,7 @@ fn no_secret_is_collected_from_a_log_however_it_was_saved() {
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn a_bundle_has_what_is_left_of_a_failing_cluster() {
     let mut fleet = Fleet::of(3);
     let metrics = [1, 2, 3].map(|node| format!("metrics of http://{}", fleet.address(node)));

@@ -205,6 +205,7 @@ fn two_nodes_that_were_rolled_back_together_do_not_outvote_the_third() {
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn nodes_whose_files_are_deleted_say_so_and_are_repaired_one_at_a_time() {
     let mut fleet = Fleet::of(3);
     let token = fleet.token(1, "held");

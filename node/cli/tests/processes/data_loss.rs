@@ -14,6 +14,7 @@ const LINES: u64 = 100;
 const LINES_PER_SECOND: u64 = 3;
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn a_node_that_lost_its_data_stops_no_shard_and_gets_new_replicas() {
     let _place = place();
     let dir = tempfile::tempdir().unwrap();

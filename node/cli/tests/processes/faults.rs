@@ -65,6 +65,7 @@ fn everything_works(dev: &Dev, tag: &str) {
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn one_node_down_is_nothing_two_down_is_a_refusal_and_all_returns() {
     let _place = place();
     let dir = tempfile::tempdir().unwrap();

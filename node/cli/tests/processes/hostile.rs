@@ -60,6 +60,7 @@ fn check(dev: &mut Dev, dir: &Path, what: &str) {
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn bad_input_stops_no_node_and_no_other_client() {
     let _places = half_of_the_places();
     attack_cluster(|_, attack| drop(attack()));

@@ -47,6 +47,7 @@ struct Told {
 type Record = Arc<Mutex<BTreeMap<Key, Told>>>;
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn acknowledged_grants_and_releases_survive_kills() {
     let _places = half_of_the_places();
     let dir = tempfile::tempdir().unwrap();

@@ -27,6 +27,7 @@ fn on_host(fleet: &Fleet, words: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn doctor_and_the_bundle_use_the_admin_socket_and_other_commands_only_on_request() {
     let mut fleet = installed();
     let socket = fs::metadata(fleet.dir.path().join("d1/console.sock")).unwrap();
@@ -56,6 +57,7 @@ fn doctor_and_the_bundle_use_the_admin_socket_and_other_commands_only_on_request
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn doctor_names_the_node_that_a_bootstrap_waits_for() {
     let mut fleet = Fleet::unstarted();
     fs::write(fleet.dir.path().join("node.toml"), "data_dir = 'd1'").unwrap();

@@ -178,6 +178,7 @@ fn grants_survive_a_restart() {
 
 /// A ready cluster serves requests, although its recovered state names the old ports.
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn a_cluster_that_has_moved_to_other_ports_serves_at_once() {
     let _place = place();
     let dir = tempfile::tempdir().unwrap();

@@ -80,6 +80,7 @@ fn keep_half(dev: &Dev, service: &str, registered: &AtomicUsize, over: &Cancella
 }
 
 #[test]
+#[ignore = "slow: .ci/night runs it"]
 fn dead_instances_expire_and_live_ones_survive_the_loss_of_a_node() {
     let _places = half_of_the_places();
     let dev = Dev::anywhere(&["--shards", "8", "--processes"]);
