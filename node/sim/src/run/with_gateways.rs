@@ -11,8 +11,12 @@ use tokio::{
 };
 use wardlock_client::Client;
 use wardlock_machine::internal::{Answer, Command, Query};
+use wardlock_node::internal::avoided_nodes;
 
-use super::{HEALTHY_WITHIN, Settings, TIMEOUT, becomes_healthy, comes_true, describe, inject_faults, start, timing};
+use super::{
+    AVOIDED, HEALTHY_WITHIN, Settings, TIMEOUT, becomes_healthy, comes_true, comes_true_within, describe,
+    inject_faults, start, timing,
+};
 use crate::{
     checks::{FinalState, Verdict},
     clients::Phase,
@@ -124,6 +128,8 @@ impl Run<'_> {
             let leads = self.cluster.leads();
             leads.values().all(|most| leads.values().all(|least| *most <= least + 1))
         };
+        let is_any_avoided = || self.cluster.hosts().any(|(_, host)| !avoided_nodes(host).is_empty());
+        comes_true_within(AVOIDED, || is_balanced() || !is_any_avoided()).await;
         if !comes_true(|| self.cluster.is_healthy(true) && is_balanced()).await {
             return Err("not healthy and balanced without requests".to_owned());
         }
