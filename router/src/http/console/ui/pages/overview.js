@@ -80,7 +80,8 @@ function findingView(tone, finding) {
     h(
       "dl",
       {},
-      cause && [h("dt", {}, "Details"), h("dd", {}, prose(capitalize(cause)))],
+      // A cause can begin with a user's name for something, whose case matters.
+      cause && [h("dt", {}, "Details"), h("dd", {}, prose(cause))],
       [h("dt", {}, "Why it matters"), h("dd", {}, prose(capitalize(finding.why)))],
       [h("dt", {}, "What to do"), h("dd", {}, prose(capitalize(finding.do)))],
     ),
