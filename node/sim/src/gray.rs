@@ -91,6 +91,14 @@ impl Gray {
         delays.sum()
     }
 
+    /// The time to adapt to the faults. With two intermittent nodes, a shard can have a single steady replica, and then
+    /// several of its elections in a row may fail.
+    fn time_to_adapt(&self) -> Duration {
+        let intermittent = self.faults.iter().filter(|it| matches!(it, Fault::Intermittent { .. })).count();
+        let usual = ADAPT.0 + ADAPT.1 * self.delay();
+        if intermittent > 1 { 2 * usual } else { usual }
+    }
+
     fn needs_relay(&self) -> bool {
         self.faults.iter().any(|it| matches!(it, Fault::ClientBlocked { .. } | Fault::NodesBlocked { .. }))
     }
@@ -137,7 +145,7 @@ impl Gray {
     }
 
     async fn check_progress(&self, client: &Client, names: &[String], length: Duration, run_log: &RunLog) -> Verdict {
-        let adapt = ADAPT.0 + ADAPT.1 * self.delay();
+        let adapt = self.time_to_adapt();
         let limit = PAIR.0 + PAIR.1 * self.delay();
         let ttl = TTL.0 + TTL.1 * self.delay();
         let (session, ()) = join(timeout(adapt, first_use(client, names, ttl, run_log)), sleep(adapt)).await;
