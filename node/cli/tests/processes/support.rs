@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::{
-        Condvar, LazyLock, Mutex, PoisonError,
+        Condvar, LazyLock, Mutex, Once, PoisonError,
         atomic::{AtomicU64, Ordering},
         mpsc,
     },
@@ -20,6 +20,7 @@ use std::{
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
 use wardlock_client::Client;
 
 /// The limit of every wait for a condition. Only a failing test reaches it, so it is generous even for a busy machine.
@@ -365,6 +366,7 @@ impl Drop for Dev {
 /// The program, without the Wardlock variables of the test's environment. The numbers of threads pass, so that any test
 /// can run with several.
 pub fn wardlock() -> Command {
+    let_children_get_hangups();
     let mut command = Command::new(env!("CARGO_BIN_EXE_wardlock"));
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -373,6 +375,23 @@ pub fn wardlock() -> Command {
         }
     }
     command
+}
+
+/// Under `nohup`, a child would ignore the HUP that a test sends to it. A child does not inherit a handler, so this process
+/// gets one that does nothing.
+fn let_children_get_hangups() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        if wardlock_router::internal::os::system().ignores(Signal::HUP) {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+            let entered = runtime.enter();
+            // The handler outlives the listener.
+            drop(signal(SignalKind::hangup()).unwrap());
+            drop(entered);
+            // Dropping a runtime panics in an asynchronous test.
+            runtime.shutdown_background();
+        }
+    });
 }
 
 /// Wrapped text on one line, so that a phrase can be found in it.

@@ -64,8 +64,6 @@ fn a_failed_restore_leaves_no_directory_that_starts() {
         wait_until("the restore waits", TIMEOUT, names_the_session);
         assert_fails(&fleet, "wardlock backup restore sample --data-dir new --drill", 1, "in use");
         send(restore.id(), signal);
-        // The tests may run under `nohup`.
-        send(restore.id(), Signal::TERM);
         assert!(!restore.wait().unwrap().success());
         assert_eq!(file(&fleet, "new").exists(), signal == Signal::KILL);
     }
