@@ -120,6 +120,9 @@ class Cluster:
         self.stop(node, signal.SIGTERM)
         self.start(node, *options, environment=environment)
         until(f"node {node} is ready", lambda: request(f"http://{self.probes[node - 1]}/readyz")[0] == 200)
+        if self.is_single:
+            # A load balancer refuses connections until its health checks have noticed the end of the outage.
+            until("clients are served", lambda: request(f"{self.front}/readyz")[0] == 200)
         self.serving.set()
 
     def pause(self, pid):
