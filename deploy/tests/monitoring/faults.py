@@ -260,7 +260,8 @@ def single_replicas(cluster):
 @fault("MemoryFull", "RequestsFail", culprit="node=1;")
 def leaked_memory(cluster):
     cluster.restart(1, "--memory-budget-mib", "8")
-    session = cluster.fill_memory()
+    session = cluster.session()
+    cluster.fill_memory(session)
     yield
     cluster.command("session", "close", session)
 

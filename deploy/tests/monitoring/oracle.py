@@ -28,7 +28,7 @@ def paused_leader(cluster):
 
 
 def full_memory(cluster):
-    cluster.fill_memory()
+    return cluster.fill_memory(cluster.session())
 
 
 def lost_majority(cluster):
@@ -39,7 +39,8 @@ def lost_majority(cluster):
     cluster.start(3)
 
 
-# With each incident, whether it makes requests slow, and whether it makes some fail.
+# With each incident, whether it makes requests slow, and whether it makes some fail. An incident that makes many HTTP calls
+# returns their number, because the overview counts those, too.
 INCIDENTS = [(paused_leader, True, False), (full_memory, False, True), (lost_majority, True, True)]
 
 
@@ -98,11 +99,12 @@ def stage(program, folder, python, incident):
         began = time.monotonic()
         loads = {protocol: start_load(cluster, protocol, python) for protocol in RATES}
         time.sleep(5)
-        make(cluster)
+        own_calls = make(cluster) or 0
         seen = {protocol: result() for protocol, result in loads.items()}
         time.sleep(2)
         window = math.ceil(time.monotonic() - began) + 2
-        for protocol, (calls, failures, p99) in seen.items():
+        for protocol, (generated, failures, p99) in seen.items():
+            calls = generated + (own_calls if protocol == "http" else 0)
             counted = overview("Requests", name, protocol, window) * window
             share = 1 - overview("Availability", name, protocol, window)
             shown = overview("Latency", name, protocol, window)

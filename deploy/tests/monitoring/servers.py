@@ -149,14 +149,13 @@ class Cluster:
     def session(self, ttl=600):
         return self.call("/sessions", {"clientId": "test", "ttl": ttl})["sessionId"]
 
-    def fill_memory(self):
-        """Takes locks until a budget of 8 MiB refuses them, and returns their session."""
-        session = self.session()
-        for first in range(0, 4_000, 16):
+    def fill_memory(self, session):
+        """Takes locks until a budget of 8 MiB refuses them, and returns the number of its HTTP calls."""
+        for calls, first in enumerate(range(0, 4_000, 16), 1):
             locks = [{"lockName": f"n{first + n}"} for n in range(16)]
             body = {"sessionId": session, "locks": locks, "metadata": {"trace": "x" * 3_800}}
             if request(f"{self.front}/api/v1/locks:acquire", body)[0] == 429:
-                return session
+                return calls
         raise AssertionError("the memory budget is not reached")
 
     def repeat(self, pause, action):
