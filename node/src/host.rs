@@ -100,8 +100,9 @@ use crate::{
     pacer::load::Load,
 };
 
-/// The maximum number of requests that wait here for a newer shard map.
-const MAP_WAITS: usize = 1024;
+/// The maximum number of requests that wait here for a newer shard map. It is twice the limit on connected clients,
+/// because each has one such request, and because clients before 0.6.0 repeat a refused one without a pause.
+const MAP_WAITS: usize = 8_192;
 
 /// The parts that a host is made of.
 pub struct Parts {

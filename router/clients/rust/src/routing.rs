@@ -62,7 +62,7 @@ use crate::{
 
 /// How long a node may hold the request for a newer map.
 const MAP_POLL: Duration = Duration::from_secs(30);
-/// The shortest and the longest pause after a failed request for the map.
+/// The shortest and the longest pause after a request for the map that has failed, or that a node could not hold.
 const MAP_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// The number of seeds that are dialed at once.
@@ -337,7 +337,7 @@ impl ShardRouter {
     async fn fetch_from(&self, source: NodeId, wait: Duration) -> Result<(), Error> {
         let known = self.routes().map().clone();
         let map = match self.verified_source.load(Ordering::Relaxed) == source.0 {
-            true => self.ask_for_map(source, known.version, wait).await?,
+            true => self.poll_for_map(source, known.version, wait).await?,
             false => match self.ask_for_map(source, MapVersion(0), Duration::ZERO).await? {
                 None if known.version > MapVersion(0) => {
                     return Err(Error::no_answer(format!("node {source} has no cluster yet")));
@@ -357,6 +357,17 @@ impl ShardRouter {
         self.verified_source.store(source.0, Ordering::Relaxed);
         self.update_map(Arc::new(map));
         Ok(())
+    }
+
+    /// Waits for a map that is newer than `known`. A node that holds too many such requests answers at once, so the
+    /// client then waits for a while itself. Otherwise it would ask again without a pause.
+    async fn poll_for_map(&self, node: NodeId, known: MapVersion, wait: Duration) -> Result<Option<ShardMap>, Error> {
+        let asked = Instant::now();
+        let map = self.ask_for_map(node, known, wait).await?;
+        if map.is_none() && !wait.is_zero() && asked.elapsed() < MAP_PAUSE.1 {
+            tokio::time::sleep(random::within(MAP_PAUSE.1 / 2..=MAP_PAUSE.1)).await;
+        }
+        Ok(map)
     }
 
     /// Returns whether any node of a map still belongs to that map's cluster.

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -42,6 +42,8 @@ pub(super) struct Fake {
     /// Every operation, with its time and its node.
     pub(super) calls: Mutex<Vec<(Instant, NodeId, Op)>>,
     pub(super) map_fetches: AtomicU32,
+    /// Whether the nodes have no room to hold a request for a newer map. Such a request then counts as a fetch.
+    pub(super) is_crowded: AtomicBool,
     /// The nodes' addresses that the client received last.
     pub(super) peers: Mutex<BTreeMap<NodeId, String>>,
     /// The cause of every call that is not sent.
@@ -59,6 +61,7 @@ impl Fake {
             handler: Box::new(handler),
             calls: Mutex::default(),
             map_fetches: AtomicU32::new(0),
+            is_crowded: AtomicBool::new(false),
             peers: Mutex::default(),
             rejection: Mutex::default(),
             pending: Pending::new(),
@@ -99,12 +102,14 @@ impl Transport for Fake {
         let reply = match body {
             Body::Map { known, wait_ms } => {
                 let map = self.map.lock().expect("map").clone();
-                if wait_ms == 0 {
+                let is_crowded = self.is_crowded.load(Ordering::Relaxed);
+                if wait_ms == 0 || is_crowded {
                     self.map_fetches.fetch_add(1, Ordering::Relaxed);
                 }
                 match map.version > known {
                     true => Reply::After(Duration::from_millis(5), Ok(Response::Map(Some(map)))),
                     false if wait_ms == 0 => Reply::Now(Ok(Response::Map(None))),
+                    false if is_crowded => Reply::After(Duration::from_millis(1), Ok(Response::Map(None))),
                     false => Reply::Never,
                 }
             }

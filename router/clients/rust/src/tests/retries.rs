@@ -191,6 +191,28 @@ async fn many_calls_with_an_old_map_fetch_the_new_one_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_hold_the_request_for_a_newer_map_is_asked_at_a_low_rate() {
+    let fake = Fake::new(map(1, 1), |_, _, op| granted(op));
+    fake.is_crowded.store(true, Ordering::Relaxed);
+    let client = fake.client().await;
+    tokio::time::sleep(10 * SECOND).await;
+    let fetches = fake.map_fetches.load(Ordering::Relaxed);
+    assert!((10..=25).contains(&fetches), "{fetches} fetches of the map in ten seconds");
+
+    *fake.map.lock().expect("map") = map(2, 1);
+    tokio::time::sleep(SECOND + SECOND / 10).await;
+    assert_eq!(client.raw().shard_map().version, MapVersion(2));
+
+    // A call that needs the map does not wait for the end of the pause.
+    for _ in 0..10 {
+        tokio::time::sleep(SECOND / 10).await;
+        let asked = Instant::now();
+        client.router().refresh().await.expect("the node answers");
+        assert_eq!(asked.elapsed(), Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_older_map_is_ignored() {
     let fake = Fake::new(map(5, 2), |_, _, op| granted(op));
     let client = fake.client().await;
