@@ -5,6 +5,7 @@
 //! QUIC.
 
 mod frame;
+mod item;
 pub(crate) mod network;
 mod tcp;
 mod udp;

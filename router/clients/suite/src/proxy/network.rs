@@ -9,6 +9,8 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use super::item::Item;
+
 /// The id of a call that the proxy repeats. No client counts this far.
 const REPEATED_ID: u64 = 1 << 62;
 /// A gateway's close frame with the code 1001.
@@ -23,7 +25,7 @@ pub(crate) enum Direction {
 #[derive(Debug, PartialEq)]
 pub(crate) enum Message {
     /// The calls or the answers of one WebSocket message.
-    Items(Vec<Value>),
+    Items(Vec<Item>),
     /// A handshake, a control frame or a datagram.
     Bytes(Vec<u8>),
 }
@@ -83,7 +85,7 @@ pub(crate) struct Network {
     /// Whether new connections get a 404, as from a proxy without a gateway behind it.
     pub(crate) is_unrouted: bool,
     /// The first call of each kind, for [`Network::repeat`].
-    first_calls: HashMap<&'static str, Value>,
+    first_calls: HashMap<&'static str, Item>,
     sent: BTreeMap<&'static str, u64>,
     answered: BTreeMap<&'static str, u64>,
 }
@@ -112,7 +114,7 @@ impl Network {
         for item in items {
             let kind = self.count(id, direction, &item);
             match self.action_for(direction, |fault| fault.kind.as_ref().is_none_or(|hit| hit == kind)) {
-                _ if direction == Direction::Responses && item["id"] == REPEATED_ID => {}
+                _ if direction == Direction::Responses && item.json["id"] == REPEATED_ID => {}
                 None => passing.push(item),
                 action => self.apply(action, id, direction, Message::Items(vec![item])),
             }
@@ -123,18 +125,18 @@ impl Network {
     }
 
     /// Counts a call or an answer, and returns the kind of the call.
-    fn count(&mut self, id: ConnectionId, direction: Direction, item: &Value) -> &'static str {
-        let (Some(connection), Some(call)) = (self.connections.get_mut(&id), item["id"].as_u64()) else {
+    fn count(&mut self, id: ConnectionId, direction: Direction, item: &Item) -> &'static str {
+        let (Some(connection), Some(call)) = (self.connections.get_mut(&id), item.json["id"].as_u64()) else {
             return "other";
         };
         let (kind, counts) = match direction {
-            Direction::Requests if item["abandon"] == true => ("abandon", &mut self.sent),
+            Direction::Requests if item.json["abandon"] == true => ("abandon", &mut self.sent),
             Direction::Requests => {
-                let kind = *connection.kinds.entry(call).insert_entry(kind_of(item)).get();
+                let kind = *connection.kinds.entry(call).insert_entry(kind_of(&item.json)).get();
                 self.first_calls.entry(kind).or_insert_with(|| item.clone());
                 (kind, &mut self.sent)
             }
-            Direction::Responses if item["more"] == true => {
+            Direction::Responses if item.json["more"] == true => {
                 (connection.kinds.get(&call).copied().unwrap_or("other"), &mut self.answered)
             }
             Direction::Responses => (connection.kinds.remove(&call).unwrap_or("other"), &mut self.answered),
@@ -161,8 +163,8 @@ impl Network {
             (Some(Action::Fail { status, code }), Message::Items(items)) => {
                 let body = json!({"type": format!("urn:wardlock:problem:{code}"), "title": code, "status": status,
                     "detail": "the proxy has injected this error", "code": code});
-                let answers = items.iter().map(|item| json!({"id": item["id"], "status": status, "body": body}));
-                self.deliver(id, Direction::Responses, Message::Items(answers.collect()));
+                let answer = |item: &Item| json!({"id": item.json["id"], "status": status, "body": body}).into();
+                self.deliver(id, Direction::Responses, Message::Items(items.iter().map(answer).collect()));
             }
             (_, message) => self.deliver(id, direction, message),
         }
@@ -224,7 +226,7 @@ impl Network {
     /// Sends the first call of a kind to the cluster again. The client does not get the answer.
     pub(crate) fn repeat(&mut self, kind: &str) -> Result<()> {
         let mut call = self.first_calls.get(kind).context("the client has sent no such call")?.clone();
-        call["id"] = REPEATED_ID.into();
+        call.json["id"] = REPEATED_ID.into();
         let mut newest = self.connections.last_entry().context("the client has no connection")?;
         newest.get_mut().kinds.insert(REPEATED_ID, "repeated");
         Ok(newest.get().to_cluster.send(Message::Items(vec![call]))?)
@@ -271,8 +273,8 @@ fn kind_of(call: &Value) -> &'static str {
 mod tests {
     use super::*;
 
-    fn call(id: u64, path: &str) -> Value {
-        json!({"id": id, "method": "POST", "path": path})
+    fn call(id: u64, path: &str) -> Item {
+        json!({"id": id, "method": "POST", "path": path}).into()
     }
 
     #[test]
@@ -305,7 +307,8 @@ mod tests {
         let (id, outlets) = network.open(Route::Tcp(0));
         network.receive(id, Direction::Requests, Message::Items(vec![call(1, "/locks/a/acquire")]));
         network.repeat("acquire").unwrap();
-        network.receive(id, Direction::Responses, Message::Items(vec![json!({"id": REPEATED_ID, "status": 200})]));
+        let answer = json!({"id": REPEATED_ID, "status": 200}).into();
+        network.receive(id, Direction::Responses, Message::Items(vec![answer]));
         assert_eq!((outlets.to_cluster.len(), outlets.to_client.len()), (2, 0));
         assert_eq!(network.stats()["answered"]["repeated"], 1);
     }
