@@ -22,6 +22,7 @@
 //! | [`documents`] | the JSON of responses |
 //! | `json` | a faster way to write the most frequent of them |
 
+mod attached;
 mod backend;
 pub(crate) mod buffer;
 pub(crate) mod call;

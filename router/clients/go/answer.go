@@ -1,8 +1,11 @@
 package wardlock
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"io"
 	"strconv"
 	"time"
 )
@@ -14,18 +17,61 @@ type answer struct {
 	Body         json.RawMessage `json:"body"`
 	More         bool            `json:"more"`
 	RetryAfterMs int64           `json:"retryAfterMs"`
+	Attached     uint32          `json:"attached"`
 
-	rest *stream // the further answers, if this is the first of several
+	attached []byte
+	rest     *stream // the further answers, if this is the first of several
 }
 
 func (a answer) isSuccess() bool { return a.Status < 300 }
+
+// decode decodes the body into result, and gives it the attached bytes if it has an [attachment].
+func (a answer) decode(result any) error {
+	if receiver, ok := result.(interface{ receive([]byte) }); ok {
+		receiver.receive(a.attached)
+	}
+	return unmarshal(a.Body, result)
+}
+
+func (a answer) size() int { return len(a.Body) + len(a.attached) }
 
 // pause returns the time to wait before a retry.
 func (a answer) pause() time.Duration {
 	return max(backoff(), time.Duration(a.RetryAfterMs)*time.Millisecond)
 }
 
-// decodeAnswers decodes a message, and reuses the memory of into.
+// readAnswers reads a message, and reuses the memory of text and into. Attached bytes go straight to their answers.
+func readAnswers(message *bufio.Reader, text *bytes.Buffer, into *[]answer) error {
+	end := bufio.ErrBufferFull
+	for end == bufio.ErrBufferFull {
+		var piece []byte
+		piece, end = message.ReadSlice(0)
+		text.Write(bytes.TrimSuffix(piece, []byte{0}))
+	}
+	if end != nil && end != io.EOF {
+		return end
+	}
+	if err := decodeAnswers(text.Bytes(), into); err != nil {
+		return fmt.Errorf("malformed message from the gateway: %w", err)
+	}
+	if end == io.EOF {
+		return nil
+	}
+	for i, a := range *into {
+		if a.Attached > maxAnswerBytes {
+			return fmt.Errorf("malformed message from the gateway: %d attached bytes", a.Attached)
+		}
+		(*into)[i].attached = make([]byte, a.Attached)
+		if _, err := io.ReadFull(message, (*into)[i].attached); err != nil {
+			return err
+		}
+	}
+	// The WebSocket library hands out the next message only when this one is read to its end.
+	_, err := message.WriteTo(io.Discard)
+	return err
+}
+
+// decodeAnswers decodes the JSON of a message, and reuses the memory of into.
 func decodeAnswers(message []byte, into *[]answer) error {
 	if unmarshal(message, into) == nil {
 		return nil

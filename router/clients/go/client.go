@@ -162,16 +162,28 @@ var mayWait = regexp.MustCompile(`^(/api/v1)?/(watch|leader/election/|locks.*[/:
 // and may have a query. The body, unless it is nil, is encoded as JSON, and the response is decoded into result,
 // unless that is nil. A call that gets several answers fails with [ErrInvalid].
 func (c *Client) Call(ctx context.Context, method, path string, body, result any) error {
-	r := &request{Method: method, Path: path, Body: body}
-	if method != http.MethodGet {
-		r.Key, r.changes = rand.Text(), true
-	}
+	r := newRequest(method, path, body)
 	if mayWait.MatchString(path) {
 		r.class = classWait
 	}
 	return c.link.do(ctx, c.ctx, r, result)
 }
 
+func newRequest(method, path string, body any) *request {
+	r := &request{Method: method, Path: path, Body: body}
+	if method != http.MethodGet {
+		r.Key, r.changes = rand.Text(), true
+	}
+	return r
+}
+
 func (c *Client) get(ctx context.Context, path string, result any) error {
 	return c.Call(ctx, http.MethodGet, path, nil, result)
+}
+
+// callWithValues makes a call with these values attached, whose answer has its values attached, too.
+func (c *Client) callWithValues(ctx context.Context, method, path string, body any, values attachment, result any) error {
+	r := newRequest(method, path, body)
+	r.values, r.Attached = values, new(len(values.attached))
+	return c.link.do(ctx, c.ctx, r, result)
 }

@@ -37,18 +37,23 @@ func configPath(path string) string { return "/config/" + url.PathEscape(path) }
 
 // Get returns the value of a path, or [ErrNoValue].
 func (c *Client) Get(ctx context.Context, path string) (Value, error) {
-	var document valueDocument
-	if err := c.get(ctx, configPath(path)+"?exact=true", &document); err != nil {
+	var response struct {
+		valueDocument
+		attachment
+	}
+	if err := c.callWithValues(ctx, http.MethodGet, configPath(path), nil, attachment{}, &response); err != nil {
 		return Value{}, err
 	}
-	return document.decode()
+	return response.decode(response.attachment)
 }
 
 // Put sets the value of a path, which can have up to 1 MiB, and returns its new version. The path keeps its
 // type, unless you pass [WithContentType].
 func (c *Client) Put(ctx context.Context, path string, data []byte, options ...WriteOption) (uint64, error) {
 	var put struct{ Version uint64 }
-	err := c.Call(ctx, http.MethodPut, configPath(path), encodePut(data, options), &put)
+	var value attachment
+	body := value.add(putFields(data, options))
+	err := c.callWithValues(ctx, http.MethodPut, configPath(path), body, value, &put)
 	return put.Version, err
 }
 

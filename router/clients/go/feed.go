@@ -42,7 +42,7 @@ func (f *feed) next(ctx context.Context, result any) (place, error) {
 	case err == errInterrupted:
 		return place{}, interrupted(ctx, nil)
 	case err == nil && a.isSuccess():
-		if err := unmarshal(a.Body, result); err != nil {
+		if err := a.decode(result); err != nil {
 			f.rewind()
 			return place{}, newError("internal", err, "cannot decode the response to GET %s", f.path)
 		}
@@ -59,7 +59,7 @@ func (f *feed) next(ctx context.Context, result any) (place, error) {
 
 func (f *feed) open(ctx context.Context, result any) (place, error) {
 	r := &request{Method: http.MethodGet, Path: f.path, class: classWait, persists: f.persists, patience: f.patience}
-	r.takesStream = true
+	r.takesStream, r.Attached = true, new(0)
 	if f.since != "" {
 		r.Path += "&since=" + url.QueryEscape(f.since)
 		r.dependsOnRights = f.dependsOnRights

@@ -17,7 +17,7 @@ func TestReadyCallsShareAMessageUpToItsLimits(t *testing.T) {
 	}{{64, 100, []int{64}}, {2001, 10, []int{1000, 1000, 1}}, {3, 2 << 20, []int{2, 1}}, {2, maxCallBytes, []int{1, 1}}} {
 		object := []byte(`{"a":"` + strings.Repeat("x", test.bytes-8) + `"}`)
 		var got []int
-		for rest := slices.Repeat([]item{{1 << 63, object}}, test.calls); len(rest) > 0; {
+		for rest := slices.Repeat([]item{{id: 1 << 63, object: object}}, test.calls); len(rest) > 0; {
 			var message []byte
 			var calls []struct{ ID uint64 }
 			message, rest = pack(rest)

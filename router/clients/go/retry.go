@@ -25,6 +25,10 @@ type request struct {
 	Path   string `json:"path"`
 	Body   any    `json:"body,omitempty"`
 	Key    string `json:"key,omitempty"`
+	// Attached is the size of values. A call that has this field gets the values of its answers attached.
+	Attached *int `json:"attached,omitempty"`
+
+	values attachment
 
 	class    class
 	changes  bool          // it matters whether an attempt without an answer was applied
@@ -48,10 +52,11 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	if err != nil {
 		return newError(ErrInvalid, err, "cannot encode the request")
 	}
-	if len(object) > maxCallBytes {
-		return newError("too-large", nil, "the request has %d bytes, and the limit is %d", len(object), maxCallBytes)
+	it := item{object: object, attached: r.values.attached}
+	if it.size() > maxCallBytes {
+		return newError("too-large", nil, "the request has %d bytes, and the limit is %d", it.size(), maxCallBytes)
 	}
-	// The gateway would close the socket, at each retry again.
+	// The gateway would refuse the whole message, at each retry again.
 	if !utf8.Valid(object) {
 		return newError(ErrInvalid, nil, "the request is not UTF-8")
 	}
@@ -73,7 +78,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	var failure error // the reason for the latest retry
 	var wasSent, reauthenticated bool
 	for ctx.Err() == nil && owner.Err() == nil {
-		s, a, err := l.attempt(ctx, owner, line, r, object)
+		s, a, err := l.attempt(ctx, owner, line, r, it)
 		if s != nil && !wasSent {
 			// The first attempt may have waited in a queue, and that was no outage.
 			wasSent, giveUp, r.queued = true, time.Now().Add(giveUpAfter), 0
@@ -100,7 +105,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 			return newError(ErrInvalid, nil, "%s %s has several answers: use Watch, Snapshot or a cache", r.Method, r.Path)
 		case a.isSuccess():
 			if r.rest = a.rest; result != nil {
-				if err := unmarshal(a.Body, result); err != nil {
+				if err := a.decode(result); err != nil {
 					r.inDoubt = r.changes
 					return newError(ErrInvalid, err, "cannot decode the response to %s %s", r.Method, r.Path)
 				}
@@ -181,7 +186,7 @@ var (
 )
 
 // attempt sends a request once. It returns no socket if there was none to send it on.
-func (l *link) attempt(ctx, owner context.Context, line *line, r *request, object []byte) (*socket, answer, error) {
+func (l *link) attempt(ctx, owner context.Context, line *line, r *request, it item) (*socket, answer, error) {
 	connecting := l.socket(line)
 	if !connecting.isDone() {
 		if ctx.Value(connectingKey{}) == line {
@@ -231,7 +236,7 @@ func (l *link) attempt(ctx, owner context.Context, line *line, r *request, objec
 			}
 		}()
 	}
-	id, answered := s.send(object, r.class)
+	id, answered := s.send(it, r.class)
 	select {
 	case a := <-answered:
 		return s, a, nil

@@ -1,8 +1,10 @@
 package wardlock
 
 import (
+	"cmp"
 	"context"
 	"net/url"
+	"slices"
 )
 
 // Health is the state that an instance reports.
@@ -37,6 +39,36 @@ func instancePath(service, id string) string {
 
 // Instances returns all instances of a service, healthy or not, sorted by id.
 func (c *Client) Instances(ctx context.Context, service string) ([]Instance, error) {
-	instances, _, err := list[Instance](ctx, c, servicePath(service), url.Values{})
+	documents, err := c.listInstances(ctx, service)
+	instances := slices.Grow([]Instance(nil), len(documents))
+	for _, document := range documents {
+		instances = append(instances, document.Instance)
+	}
 	return instances, err
+}
+
+// A briefInstance is an instance in a list, which leaves out the fields that have their defaults.
+type briefInstance struct {
+	instanceDocument
+	Weight *int `json:"weight"`
+}
+
+func (c *Client) listInstances(ctx context.Context, service string) ([]instanceDocument, error) {
+	listed, _, err := list[briefInstance](ctx, c, servicePath(service), url.Values{"brief": {"true"}})
+	documents := make([]instanceDocument, len(listed))
+	for i, brief := range listed {
+		d := brief.instanceDocument
+		d.Service, d.Health, d.Weight = service, cmp.Or(d.Health, Passing), 1
+		if brief.Weight != nil {
+			d.Weight = *brief.Weight
+		}
+		if d.Tags == nil {
+			d.Tags = []string{}
+		}
+		if d.Metadata == nil {
+			d.Metadata = map[string]string{}
+		}
+		documents[i] = d
+	}
+	return documents, err
 }

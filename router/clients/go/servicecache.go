@@ -93,7 +93,7 @@ func (r serviceReader) readService(ctx context.Context, service string) (*cached
 		return nil, interrupted(ctx, nil)
 	}
 	defer r.reads.release()
-	documents, _, err := list[instanceDocument](ctx, r.client, servicePath(service), url.Values{})
+	documents, err := r.client.listInstances(ctx, service)
 	return serviceEntry(documents), err
 }
 

@@ -2,7 +2,6 @@ package wardlock
 
 import (
 	"context"
-	"maps"
 	"net/url"
 	"slices"
 	"time"
@@ -21,20 +20,27 @@ type Snapshot struct {
 
 // Snapshot reads all values whose paths begin with the prefix, in one step.
 func (c *Client) Snapshot(ctx context.Context, prefix string) (Snapshot, error) {
-	return c.snapshot(ctx, url.Values{"prefix": {prefix}, "exact": {"true"}})
+	state, err := c.snapshot(ctx, url.Values{"prefix": {prefix}})
+	if err != nil {
+		return Snapshot{}, err
+	}
+	values := make(map[string]Value, len(state.values))
+	for _, value := range state.values {
+		values[value.Path] = value
+	}
+	return Snapshot{Values: values, Token: state.token}, nil
 }
 
 // Paths returns the sorted paths that have a value and begin with the prefix. Like a [Snapshot], they are of one state.
 func (c *Client) Paths(ctx context.Context, prefix string) ([]string, error) {
-	snapshot, err := c.snapshot(ctx, url.Values{"prefix": {prefix}, "values": {"false"}})
-	return slices.Sorted(maps.Keys(snapshot.Values)), err
+	state, err := c.snapshot(ctx, url.Values{"prefix": {prefix}, "values": {"false"}})
+	return state.paths, err
 }
 
-func (c *Client) snapshot(ctx context.Context, query url.Values) (Snapshot, error) {
+func (c *Client) snapshot(ctx context.Context, query url.Values) (state, error) {
 	f := c.snapshotFeed(c.ctx, query)
 	defer f.rewind()
-	state, err := readState(ctx, f)
-	return state.Snapshot, err
+	return readState(ctx, f)
 }
 
 func (c *Client) snapshotFeed(owner context.Context, query url.Values) *feed {
@@ -44,43 +50,66 @@ func (c *Client) snapshotFeed(owner context.Context, query url.Values) *feed {
 
 // A state is a snapshot or one of its updates.
 type state struct {
-	Snapshot
+	paths      []string
+	values     []Value // one for each path, unless only the paths were read
 	deleted    []string
+	token      string
 	replaces   bool
 	completeAt time.Time
+}
+
+// A part is one answer of a state. Its values are attached in the order of their paths.
+type part struct {
+	attachment
+	Paths           []string `json:"paths"`
+	Versions        []uint64 `json:"versions"`
+	Sizes           []int    `json:"sizes"`
+	ContentTypes    []string `json:"contentTypes"`
+	Deleted         []string `json:"deleted"`
+	Token           string   `json:"token"`
+	Replace         bool     `json:"replace"`
+	CompleteAfterMs *int64   `json:"completeAfterMs"`
 }
 
 // readState collects the parts up to the next token.
 func readState(ctx context.Context, f *feed) (state, error) {
 	var s state
-	for s.Token == "" {
-		var part struct {
-			Configs         []valueDocument
-			Deleted         []string
-			Token           string
-			Replace         bool
-			CompleteAfterMs *int64
-		}
-		place, err := f.next(ctx, &part)
+	for s.token == "" {
+		var p part
+		place, err := f.next(ctx, &p)
 		if err != nil {
 			return state{}, err
 		}
-		if place.isLast && part.Token == "" {
+		if place.isLast && p.Token == "" {
 			return state{}, newError("internal", nil, "the response to GET %s ends without a token", f.path)
 		}
 		// The parts of a call that was cut off belong to another state.
-		if place.isFirst || s.Values == nil {
-			s = state{Values: make(map[string]Value, len(part.Configs))}
+		if place.isFirst {
+			s = state{}
 		}
-		for _, document := range part.Configs {
-			if s.Values[document.Path], err = document.decode(); err != nil {
-				f.rewind()
-				return state{}, err
-			}
+		if s.values, err = p.appendValues(s.values); err != nil {
+			f.rewind()
+			return state{}, err
 		}
-		s.deleted = append(s.deleted, part.Deleted...)
-		s.Token, s.replaces, s.completeAt = part.Token, part.Replace, f.completeAt(part.CompleteAfterMs)
+		s.paths, s.deleted = append(s.paths, p.Paths...), append(s.deleted, p.Deleted...)
+		s.token, s.replaces, s.completeAt = p.Token, p.Replace, f.completeAt(p.CompleteAfterMs)
 	}
-	f.keep(s.Token)
+	f.keep(s.token)
 	return s, nil
+}
+
+func (p part) appendValues(values []Value) ([]Value, error) {
+	if min(len(p.Paths), len(p.Versions), len(p.ContentTypes)) < len(p.Sizes) {
+		return nil, newError("internal", nil, "the lists of a snapshot differ in length")
+	}
+	values, offset := slices.Grow(values, len(p.Sizes)), 0
+	for i, size := range p.Sizes {
+		data, err := p.take(span{offset, size})
+		if err != nil {
+			return nil, err
+		}
+		values = append(values, Value{Path: p.Paths[i], Data: data, ContentType: p.ContentTypes[i], Version: p.Versions[i]})
+		offset += size
+	}
+	return values, nil
 }

@@ -1,10 +1,10 @@
 package wardlock
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"runtime"
 	"slices"
@@ -47,6 +47,9 @@ const (
 // keptBufferBytes is the largest read buffer that a socket keeps for the next message.
 const keptBufferBytes = 64 << 10
 
+// readBytes is the size of the pieces in which the JSON of a message is read.
+const readBytes = 16 << 10
+
 const (
 	// A half-open connection is found within two intervals and a timeout, which leaves a call time for a new one.
 	watchInterval = 500 * time.Millisecond
@@ -84,11 +87,14 @@ type socket struct {
 	unanswered int                    // the bytes that were sent after the last arrival
 }
 
-// An item is a call, as a JSON object that still lacks its id.
+// An item is a call, as a JSON object that still lacks its id, with its attached bytes.
 type item struct {
-	id     uint64
-	object []byte
+	id       uint64
+	object   []byte
+	attached []byte
 }
+
+func (it item) size() int { return len(it.object) + len(it.attached) }
 
 func newSocket(ctx context.Context, c connection, onEnd func(*socket)) *socket {
 	s := &socket{connection: c, opened: time.Now(), wake: make(chan struct{}, 1)}
@@ -127,13 +133,14 @@ func (s *socket) dropAfterWrite(err error) {
 func (s *socket) wasClosedAsPlanned() bool { return context.Cause(s.ctx) == errPlannedClose }
 
 // send queues a call, and returns its id and the channel for its first answer.
-func (s *socket) send(object []byte, class class) (uint64, <-chan answer) {
+func (s *socket) send(it item, class class) (uint64, <-chan answer) {
 	answered := make(chan answer, 1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastID++
 	s.inFlight[s.lastID] = answered
-	s.enqueue(item{s.lastID, object}, class)
+	it.id = s.lastID
+	s.enqueue(it, class)
 	return s.lastID, answered
 }
 
@@ -151,12 +158,12 @@ func (s *socket) forgetLocked(id uint64, abandon bool) {
 		st.end(errEnded)
 	}
 	if abandon {
-		s.enqueue(item{id, []byte(`{"abandon":true}`)}, classPlain)
+		s.enqueue(item{id: id, object: []byte(`{"abandon":true}`)}, classPlain)
 	}
 }
 
 func (s *socket) enqueue(it item, class class) {
-	if s.unanswered += len(it.object); class == classUrgent {
+	if s.unanswered += it.size(); class == classUrgent {
 		s.urgent = append(s.urgent, it)
 	} else {
 		s.queue = append(s.queue, it)
@@ -185,7 +192,7 @@ func (s *socket) write() error {
 		for rest := s.urgentBefore(items); len(rest) > 0; rest = s.urgentBefore(rest) {
 			var message []byte
 			message, rest = pack(rest)
-			if err := s.conn.Write(context.Background(), websocket.MessageText, message); err != nil {
+			if err := s.conn.Write(context.Background(), websocket.MessageBinary, message); err != nil {
 				return err
 			}
 		}
@@ -207,34 +214,39 @@ func (s *socket) urgentBefore(others []item) []item {
 func pack(items []item) (message []byte, rest []item) {
 	count, size := 0, 0
 	for _, it := range items[:min(len(items), maxCalls)] {
-		grown := size + len(it.object) + len(`,"id":18446744073709551615,`)
-		if count > 0 && grown >= maxMessageBytes {
+		grown := size + it.size() + len(`,"id":18446744073709551615,`)
+		if count > 0 && grown+1 >= maxMessageBytes {
 			break
 		}
 		count, size = count+1, grown
 	}
-	message = append(make([]byte, 0, size+1), '[')
+	message = append(make([]byte, 0, size+2), '[')
 	for _, it := range items[:count] {
 		message = strconv.AppendUint(append(message, `{"id":`...), it.id, 10)
 		message = append(append(append(message, ','), it.object[1:]...), ',')
 	}
 	message[len(message)-1] = ']'
+	if slices.ContainsFunc(items[:count], func(it item) bool { return len(it.attached) > 0 }) {
+		message = append(message, 0)
+		for _, it := range items[:count] {
+			message = append(message, it.attached...)
+		}
+	}
 	return message, items[count:]
 }
 
 func (s *socket) read() error {
 	var message bytes.Buffer
 	var answers []answer
+	buffered := bufio.NewReaderSize(nil, readBytes)
 	for {
 		_, reader, err := s.conn.Reader(context.Background())
 		if err != nil {
 			return err
 		}
-		if _, err := message.ReadFrom(reader); err != nil {
+		buffered.Reset(reader)
+		if err := readAnswers(buffered, &message, &answers); err != nil {
 			return err
-		}
-		if err := decodeAnswers(message.Bytes(), &answers); err != nil {
-			return fmt.Errorf("malformed message from the gateway: %w", err)
 		}
 		s.mu.Lock()
 		s.heard, s.unanswered = true, 0

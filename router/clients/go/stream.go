@@ -62,7 +62,7 @@ func (st *stream) addLocked(a answer) {
 		st.socket.forgetLocked(st.id, a.More)
 		return
 	}
-	st.backlog, st.bytes, st.silent = append(st.backlog, a), st.bytes+len(a.Body), 0
+	st.backlog, st.bytes, st.silent = append(st.backlog, a), st.bytes+a.size(), 0
 	signal(st.arrived)
 	if !a.More {
 		st.socket.forgetLocked(st.id, false)
@@ -114,7 +114,7 @@ func (st *stream) take() (answer, bool) {
 	}
 	a := st.backlog[0]
 	st.backlog[0] = answer{}
-	st.backlog, st.bytes = st.backlog[1:], st.bytes-len(a.Body)
+	st.backlog, st.bytes = st.backlog[1:], st.bytes-a.size()
 	return a, true
 }
 

@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"bytes"
 	"context"
 	"net/http"
 )
@@ -27,9 +28,7 @@ func Exists(path string) Condition { return Condition{fields{"path": path, "exis
 
 // ValueIs holds if the path has these bytes.
 func ValueIs(path string, data []byte) Condition {
-	f := encodeBytes(data)
-	f["path"] = path
-	return Condition{f}
+	return Condition{fields{"path": path, "value": bytes.Clone(data)}}
 }
 
 // StillHeld holds if the lock is held when the transaction commits.
@@ -60,7 +59,7 @@ func OpGet(path string) Op { return Op{fields{"op": "get", "path": path}} }
 
 // OpPut sets the value of a path, as [Client.Put] does. It takes the option [WithContentType].
 func OpPut(path string, data []byte, options ...WriteOption) Op {
-	f := encodePut(data, options)
+	f := putFields(bytes.Clone(data), options)
 	f["op"], f["path"] = "put", path
 	return Op{f}
 }
@@ -79,25 +78,27 @@ type TxnResult struct {
 
 // Commit runs a transaction with up to 128 conditions and operations. A condition that does not hold is not an error.
 func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
+	var values attachment
 	body := struct {
-		Compare []fields `json:"compare,omitempty"`
-		Success []fields `json:"success,omitempty"`
-		Failure []fields `json:"failure,omitempty"`
-		Exact   bool     `json:"exact"`
-	}{Success: opFields(txn.Then), Failure: opFields(txn.Else), Exact: true}
+		Compare   []fields `json:"compare,omitempty"`
+		Success   []fields `json:"success,omitempty"`
+		Failure   []fields `json:"failure,omitempty"`
+		UniqueKey bool     `json:"uniqueKey"`
+	}{Success: opFields(txn.Then, &values), Failure: opFields(txn.Else, &values), UniqueKey: true}
 	for _, condition := range txn.If {
-		body.Compare = append(body.Compare, condition.fields)
+		body.Compare = append(body.Compare, values.add(condition.fields))
 	}
 	var response struct {
+		attachment
 		Branch  string
 		Results []valueDocument
 	}
-	if err := c.Call(ctx, http.MethodPost, "/txn", body, &response); err != nil {
+	if err := c.callWithValues(ctx, http.MethodPost, "/txn", body, values, &response); err != nil {
 		return TxnResult{}, err
 	}
 	result := TxnResult{Succeeded: response.Branch == "success"}
 	for _, document := range response.Results {
-		value, err := document.decode()
+		value, err := document.decode(response.attachment)
 		if err != nil {
 			return TxnResult{}, err
 		}
@@ -106,9 +107,9 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
 	return result, nil
 }
 
-func opFields(ops []Op) (all []fields) {
+func opFields(ops []Op, values *attachment) (all []fields) {
 	for _, op := range ops {
-		all = append(all, op.fields)
+		all = append(all, values.add(op.fields))
 	}
 	return all
 }

@@ -2,8 +2,6 @@ package wardlock
 
 import (
 	"bytes"
-	"encoding/base64"
-	"encoding/json"
 	"unicode/utf8"
 )
 
@@ -28,46 +26,26 @@ func (v Value) clone() Value {
 	return v
 }
 
-// A valueDocument is a value in a response or an event, in the exact form.
+// A valueDocument is a value in a response or an event. Its bytes are attached to the answer.
 type valueDocument struct {
-	Path        string  `json:"path"`
-	Value       *string `json:"value"`
-	Encoding    string  `json:"encoding"`
-	ContentType string  `json:"contentType"`
-	Version     uint64  `json:"version"`
-	Forgotten   bool    `json:"forgotten"`
+	Path        string `json:"path"`
+	Value       *span  `json:"value"`
+	ContentType string `json:"contentType"`
+	Version     uint64 `json:"version"`
+	Forgotten   bool   `json:"forgotten"`
 }
 
-func (d valueDocument) decode() (Value, error) {
-	v := Value{Path: d.Path, ContentType: d.ContentType, Version: d.Version, Forgotten: d.Forgotten}
-	switch {
-	case d.Value == nil:
-	case d.Encoding == "base64":
-		var err error
-		if v.Data, err = base64.StdEncoding.DecodeString(*d.Value); err != nil {
-			return Value{}, newError("internal", err, "cannot decode the value of %q", d.Path)
-		}
-	default:
-		v.Data = []byte(*d.Value)
+func (d valueDocument) decode(from attachment) (v Value, err error) {
+	v = Value{Path: d.Path, ContentType: d.ContentType, Version: d.Version, Forgotten: d.Forgotten}
+	if d.Value != nil {
+		v.Data, err = from.take(*d.Value)
 	}
-	return v, nil
+	return v, err
 }
 
-// encodeBytes returns the fields that carry data, in the shorter of the two encodings.
-func encodeBytes(data []byte) fields {
-	if utf8.Valid(data) {
-		text, err := marshal(string(data))
-		if err == nil && len(text)-len(`""`) <= base64.StdEncoding.EncodedLen(len(data)) {
-			return fields{"value": json.RawMessage(text), "encoding": "text"}
-		}
-	}
-	return fields{"value": base64.StdEncoding.EncodeToString(data), "encoding": "base64"}
-}
-
-// encodePut returns the fields of a put. Its type is only a guess, so that of the path takes precedence.
-func encodePut(data []byte, options []WriteOption) fields {
-	f := encodeBytes(data)
-	f["contentType"], f["keepType"] = "application/octet-stream", true
+// putFields returns the fields of a put. Its type is only a guess, so that of the path takes precedence.
+func putFields(data []byte, options []WriteOption) fields {
+	f := fields{"value": data, "contentType": "application/octet-stream", "keepType": true}
 	if utf8.Valid(data) {
 		f["contentType"] = "text/plain; charset=utf-8"
 	}

@@ -9,7 +9,7 @@ import (
 // transaction or none, so read values that belong together with one [Cache.Snapshot]. The context limits only the first
 // load.
 func (c *Client) CacheValues(ctx context.Context, prefix string) (*Cache[Value], error) {
-	query := url.Values{"prefix": {prefix}, "exact": {"true"}, "follow": {"true"}}
+	query := url.Values{"prefix": {prefix}, "follow": {"true"}}
 	return newCache(ctx, c, Value.clone, func(owner context.Context) source[Value] {
 		return valueSource{c.snapshotFeed(owner, query)}
 	})
@@ -20,9 +20,9 @@ type valueSource struct{ feed *feed }
 
 func (s valueSource) next(ctx context.Context, _ entries[Value]) (update[Value], error) {
 	state, err := readState(ctx, s.feed)
-	changed := make(entries[Value], len(state.Values))
-	for path, value := range state.Values {
-		changed[path] = &entry[Value]{value: value}
+	changed := make(entries[Value], len(state.values))
+	for _, value := range state.values {
+		changed[value.Path] = &entry[Value]{value: value}
 	}
 	return update[Value]{changed: changed, removed: state.deleted, replaces: state.replaces, completeAt: state.completeAt}, err
 }

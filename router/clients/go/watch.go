@@ -86,7 +86,7 @@ func (c *Client) Watch(ctx context.Context, q Query) (*Watcher, error) {
 }
 
 func (q Query) values() url.Values {
-	query := url.Values{"prefix": q.Prefixes, "exact": {"true"}}
+	query := url.Values{"prefix": q.Prefixes}
 	if len(q.Names) > 0 {
 		query[string(q.Kind)] = q.Names
 	}
@@ -167,6 +167,7 @@ func (w *Watcher) skipToNow(ctx context.Context) error {
 // readPage waits for the next page of a watch, and keeps its token.
 func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Time, err error) {
 	var page struct {
+		attachment
 		Events          []json.RawMessage
 		Next            string
 		CompleteAfterMs *int64
@@ -176,7 +177,7 @@ func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Tim
 	}
 	events = make([]Event, len(page.Events))
 	for i, raw := range page.Events {
-		if err := events[i].decode(raw); err != nil {
+		if err := events[i].decode(raw, page.attachment); err != nil {
 			f.rewind()
 			return nil, time.Time{}, newError("internal", err, "cannot decode an event")
 		}
@@ -185,7 +186,7 @@ func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Tim
 	return events, f.completeAt(page.CompleteAfterMs), nil
 }
 
-func (e *Event) decode(raw []byte) error {
+func (e *Event) decode(raw []byte, from attachment) error {
 	if err := unmarshal(raw, e); err != nil {
 		return err
 	}
@@ -195,7 +196,7 @@ func (e *Event) decode(raw []byte) error {
 		err := unmarshal(raw, &document)
 		if err == nil {
 			document.Forgotten = e.Type == "put" && document.Value == nil
-			e.Value, err = document.decode()
+			e.Value, err = document.decode(from)
 		}
 		return err
 	case KindService:

@@ -36,6 +36,8 @@ pub struct Call<'a> {
     pub(crate) path: &'a str,
     pub(super) query: &'a str,
     pub(super) body: &'a [u8],
+    /// The bytes that follow the call on a socket. If it has any, or says that it has none, its answers have theirs, too.
+    pub(crate) attached: Option<&'a [u8]>,
     /// The headers of an HTTP request, also in its batch: conditions, the media type and `Last-Event-ID`.
     pub(super) headers: &'a HeaderMap,
     /// Whether the body is JSON, whatever the headers say. Only HTTP can carry a raw value.
@@ -80,6 +82,7 @@ impl<'a> Call<'a> {
             path: "",
             query,
             body,
+            attached: None,
             headers: &NO_HEADERS,
             is_json: true,
             timeout: TIMEOUT,

@@ -45,6 +45,7 @@ pub mod moves;
 pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod sets;
+pub(crate) mod snapshot;
 pub(crate) mod trees;
 pub(crate) mod txn;
 pub(crate) mod webhooks;

@@ -143,7 +143,7 @@ impl<B: Backend> Api<B> {
         {
             call.body = body;
         }
-        if call.body.len() > LARGE_BYTES {
+        if call.body.len() + call.attached.map_or(0, <[u8]>::len) > LARGE_BYTES {
             trace::large();
         }
         let handler = self.dispatch(route, call)?;

@@ -204,7 +204,7 @@ impl Read<'_> {
         if result.as_ref().is_err_and(|problem| problem.status().is_server_error()) {
             return result;
         }
-        let bytes = result.as_ref().map_or(0, |reply| reply.body.len());
+        let bytes = result.as_ref().map_or(0, Reply::bytes);
         if bytes > LARGE_BYTES {
             trace::large();
         }

@@ -6,7 +6,9 @@ use http::StatusCode;
 use serde::Serialize;
 use wardlock_protocol::{Name, Version};
 
-use super::{CallResult, Problem, buffer::Buffer, consistency::Age, json::Json, read_window::Unsent};
+use super::{
+    CallResult, Problem, attached::Attached, buffer::Buffer, consistency::Age, json::Json, read_window::Unsent,
+};
 
 /// The type of a body.
 pub(crate) enum Content {
@@ -27,6 +29,8 @@ pub(crate) enum Content {
 pub struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) body: Buffer,
+    /// The values that follow the body on a socket.
+    pub(crate) attached: Option<Box<Attached>>,
     pub(crate) content: Content,
     pub(crate) location: Option<String>,
     pub(crate) etag: Option<Version>,
@@ -45,6 +49,11 @@ impl Reply {
     /// The body. It is JSON, except for raw values, metrics and event streams.
     pub fn body(&self) -> &[u8] {
         &self.body
+    }
+
+    /// The size of the body and the attached values.
+    pub(crate) fn bytes(&self) -> usize {
+        self.body.len() + self.attached.as_ref().map_or(0, |attached| attached.bytes())
     }
 
     /// The refusal, if the call has failed. The body has the same as JSON.
@@ -68,12 +77,18 @@ impl Reply {
     }
 
     fn new(status: StatusCode, content: Content, body: impl Into<Buffer>) -> Reply {
-        Reply { status, body: body.into(), content, location: None, etag: None, age: Age::Current, unsent: None }
+        let body = body.into();
+        Reply { status, body, attached: None, content, location: None, etag: None, age: Age::Current, unsent: None }
     }
 
     /// 200 with a document.
     pub(crate) fn ok(document: &impl Serialize) -> Result<Reply, Problem> {
         Reply::json(StatusCode::OK, document)
+    }
+
+    /// 200 with a document, and the values that it refers to.
+    pub(crate) fn with_values(document: &impl Serialize, attached: Attached) -> Result<Reply, Problem> {
+        Ok(Reply { attached: (attached.bytes() > 0).then(|| Box::new(attached)), ..Reply::ok(document)? })
     }
 
     /// Like [`Reply::ok`], but faster.

@@ -290,6 +290,8 @@ pub(crate) enum Consistency {
 pub(crate) enum Encoding {
     Base64,
     Text,
+    /// Only on a socket: `[offset, length]` within the attached bytes.
+    Attached,
 }
 
 newtype! {

@@ -60,7 +60,7 @@ impl AsRef<[u8]> for OwnedBody {
 
 impl From<Reply> for Response {
     fn from(reply: Reply) -> Response {
-        let Reply { status, mut body, content, location, etag, age, unsent } = reply;
+        let Reply { status, mut body, attached: _, content, location, etag, age, unsent } = reply;
         let mut response = Response::new(());
         *response.status_mut() = status;
         let headers = response.headers_mut();

@@ -277,7 +277,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<'_, B, S> {
                 flushed => flushed?,
             }
             match self.calls.next_message() {
-                Some(write) => self.frames.send_text(write),
+                Some(write) => self.frames.send_with(write),
                 None => return Poll::Ready(Ok(())),
             }
         }

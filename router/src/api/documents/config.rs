@@ -3,15 +3,15 @@
 //! JSON values stay as they were written: the digits of numbers, the order of keys, duplicate keys, and escapes. Only
 //! white space between tokens is removed, because an event is one line. The [exact](Form::Exact) form keeps that, too.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::LazyLock};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use wardlock_protocol::{ConfigView, Configured, Name, Revision, Version};
+use wardlock_protocol::{Blob, ConfigView, Configured, Name, Revision, Version};
 
 use super::common::Rfc3339;
-use crate::api::{media_type, types};
+use crate::api::{Call, CallResult, Reply, attached::Attached, media_type, types};
 
 /// The new version of the path.
 #[derive(Serialize)]
@@ -51,8 +51,8 @@ pub(crate) struct ConfigDoc<'a> {
 }
 
 impl<'a> ConfigDoc<'a> {
-    pub(crate) fn new(view: &'a ConfigView, form: Form) -> ConfigDoc<'a> {
-        let (value, encoding) = to_json(&view.content_type, view.value.as_deref().unwrap_or_default(), form);
+    pub(crate) fn new(view: &'a ConfigView, values: &mut Values) -> ConfigDoc<'a> {
+        let (value, encoding) = values.show_view(view);
         ConfigDoc { path: &view.path, value, encoding, version: VersionDoc::from(view) }
     }
 }
@@ -108,6 +108,8 @@ pub(crate) enum JsonValue<'a> {
     Json(Cow<'a, RawValue>),
     Text(&'a str),
     Base64(String),
+    /// The offset and the length of an attached value.
+    Attached([usize; 2]),
 }
 
 /// How a document shows values.
@@ -117,26 +119,63 @@ pub(crate) enum Form {
     Readable,
     /// Every value as a string with its encoding, which keeps each byte.
     Exact,
+    /// Every value as bytes beside the document.
+    Attached,
 }
 
 impl Form {
-    /// The form for the field `exact` of a request.
-    pub(crate) fn of(exact: Option<bool>) -> Form {
-        if exact == Some(true) { Form::Exact } else { Form::Readable }
+    /// The form for a call with this field `exact`.
+    pub(crate) fn of(exact: Option<bool>, call: &Call<'_>) -> Form {
+        match (call.attached, exact) {
+            (Some(_), _) => Form::Attached,
+            (None, Some(true)) => Form::Exact,
+            (None, _) => Form::Readable,
+        }
     }
 }
 
-/// Converts a value to JSON. Also returns its encoding.
-pub(crate) fn to_json<'a>(content_type: &str, bytes: &'a [u8], form: Form) -> (JsonValue<'a>, Option<types::Encoding>) {
-    let shown = match form {
-        Form::Exact => str::from_utf8(bytes).ok().map(|text| (JsonValue::Text(text), Some(types::Encoding::Text))),
-        // Invalid JSON is not shown as a string, which would be taken for a JSON string.
-        Form::Readable if media_type::is_json(content_type) => {
-            serde_json::from_slice(bytes).ok().map(|json| (JsonValue::Json(compact(json)), None))
-        }
-        Form::Readable => str::from_utf8(bytes).ok().map(|text| (JsonValue::Text(text), None)),
-    };
-    shown.unwrap_or_else(|| (JsonValue::Base64(BASE64_STANDARD.encode(bytes)), Some(types::Encoding::Base64)))
+/// Shows the values of one document, and collects those that are attached to it.
+pub(crate) struct Values {
+    form: Form,
+    attached: Attached,
+}
+
+/// A value as a document has it, and its encoding.
+type Shown<'a> = (JsonValue<'a>, Option<types::Encoding>);
+
+impl Values {
+    pub(crate) fn new(form: Form) -> Values {
+        Values { form, attached: Attached::default() }
+    }
+
+    pub(crate) fn readable() -> Values {
+        Values::new(Form::Readable)
+    }
+
+    pub(crate) fn show<'a>(&mut self, content_type: &str, bytes: &'a Blob) -> Shown<'a> {
+        let text = |encoding| str::from_utf8(bytes).ok().map(|text| (JsonValue::Text(text), encoding));
+        let shown = match self.form {
+            Form::Attached => Some((JsonValue::Attached(self.attached.push(bytes)), Some(types::Encoding::Attached))),
+            Form::Exact => text(Some(types::Encoding::Text)),
+            // Invalid JSON is not shown as a string, which would be taken for a JSON string.
+            Form::Readable if media_type::is_json(content_type) => {
+                serde_json::from_slice(bytes).ok().map(|json| (JsonValue::Json(compact(json)), None))
+            }
+            Form::Readable => text(None),
+        };
+        shown.unwrap_or_else(|| (JsonValue::Base64(BASE64_STANDARD.encode(&bytes[..])), Some(types::Encoding::Base64)))
+    }
+
+    /// Shows the value of a view, or an empty one if it has none.
+    pub(crate) fn show_view<'a>(&mut self, view: &'a ConfigView) -> Shown<'a> {
+        static EMPTY: LazyLock<Blob> = LazyLock::new(|| Blob::new(&[]));
+        self.show(&view.content_type, view.value.as_ref().unwrap_or_else(|| &EMPTY))
+    }
+
+    /// 200 with the document whose values were shown.
+    pub(crate) fn reply(self, document: &impl Serialize) -> CallResult {
+        Reply::with_values(document, self.attached)
+    }
 }
 
 /// Removes the white space between tokens.

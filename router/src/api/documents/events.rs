@@ -6,7 +6,7 @@ use wardlock_protocol::{EndReason, Event, EventKind, LockId, Name, Revision, Ses
 
 use super::{
     common::{Rfc3339, Text, mode_name},
-    config::{Form, JsonValue, to_json},
+    config::{JsonValue, Values},
 };
 use crate::api::types;
 
@@ -89,12 +89,12 @@ pub(crate) struct EventDoc<'a> {
 
 impl<'a> From<&'a WatchEvent> for EventDoc<'a> {
     fn from(watched: &'a WatchEvent) -> EventDoc<'a> {
-        EventDoc::new(watched, Form::Readable)
+        EventDoc::new(watched, &mut Values::readable())
     }
 }
 
 impl<'a> EventDoc<'a> {
-    pub(crate) fn new(watched: &'a WatchEvent, form: Form) -> EventDoc<'a> {
+    pub(crate) fn new(watched: &'a WatchEvent, values: &mut Values) -> EventDoc<'a> {
         let Event { revision, at, key, what } = &*watched.event;
         let (kind, name, shard) = (key.kind.name(), key.name.as_str(), watched.shard.0);
         let of =
@@ -136,7 +136,7 @@ impl<'a> EventDoc<'a> {
                 EventDoc { version: Some(*version), ..of("deleted") }
             }
             EventKind::Configured { version, content_type, size, value, .. } => {
-                let (value, encoding) = value.as_deref().map(|value| to_json(content_type, value, form)).unzip();
+                let (value, encoding) = value.as_ref().map(|value| values.show(content_type, value)).unzip();
                 let (version, content_type, size) = (Some(*version), Some(content_type.as_str()), Some(*size));
                 EventDoc { version, value, encoding: encoding.flatten(), content_type, size, ..of("put") }
             }

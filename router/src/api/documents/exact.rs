@@ -11,7 +11,7 @@ use crate::api::{
     TxnDraft,
     documents::{
         common::Text,
-        config::{ConfigDoc, Form, JsonValue, to_json},
+        config::{ConfigDoc, Form, JsonValue, Values},
         events::EventDoc,
         txn::TxnDoc,
         webhooks::DeadLetterDoc,
@@ -22,7 +22,7 @@ use crate::api::{
 
 /// A path of the configuration with its value.
 pub fn config(view: &ConfigView) -> Box<RawValue> {
-    written(&ConfigDoc::new(view, Form::Readable))
+    written(&ConfigDoc::new(view, &mut Values::readable()))
 }
 
 /// A path with its type and every byte of its value, as [`content`] reads them.
@@ -35,7 +35,7 @@ pub fn entry(view: &ConfigView) -> Box<RawValue> {
         encoding: Option<types::Encoding>,
         value: JsonValue<'a>,
     }
-    let (value, encoding) = to_json(&view.content_type, view.value.as_deref().unwrap_or_default(), Form::Exact);
+    let (value, encoding) = Values::new(Form::Exact).show_view(view);
     written(&Entry { path: &view.path, content_type: &view.content_type, encoding, value })
 }
 
@@ -56,7 +56,7 @@ pub fn content(document: &RawValue) -> Result<Content, String> {
     let Fields { value, content_type, encoding } = serde_json::from_str(document.get()).map_err(cause)?;
     // The native protocol stores any type, also one that HTTP would refuse.
     let checked = content_type.clone().filter(|_| encoding.is_none()).map(types::Label);
-    let content = value::document(Some(types::Json(value)), checked, encoding);
+    let content = value::document(Some(types::Json(value)), checked, encoding, None);
     let content = content.map_err(|problem| problem.detail().to_owned())?;
     Ok(Content { content_type: content_type.unwrap_or(content.content_type), ..content })
 }
@@ -113,13 +113,13 @@ pub fn dead_letter(letter: &DeadLetter) -> Box<RawValue> {
 /// # Errors
 /// The document is invalid; the text has the reason.
 pub fn transaction(json: &[u8]) -> Result<TxnDraft, String> {
-    let parsed = input::json(json).and_then(txn::transaction);
+    let parsed = input::json(json).and_then(|request| txn::transaction(request, None));
     parsed.map_err(|problem| problem.detail().to_owned())
 }
 
 /// The result of a transaction.
 pub fn committed(txn: &Txn, committed: &Committed) -> Box<RawValue> {
-    written(&TxnDoc::new(txn, committed, Form::Readable))
+    written(&TxnDoc::new(txn, committed, &mut Values::readable()))
 }
 
 fn written(of: &impl Serialize) -> Box<RawValue> {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use wardlock_client::WatchToken;
-use wardlock_protocol::{InstanceSpec, InstanceView, Metadata, Millis, Name, Revision, SessionId};
+use wardlock_protocol::{Health, InstanceSpec, InstanceView, Metadata, Millis, Name, Revision, SessionId};
 
 use crate::api::documents::common::{Rfc3339, Seconds, Text};
 #[cfg(test)]
@@ -85,6 +85,52 @@ impl<'a> InstanceDoc<'a> {
     }
 }
 
+/// An instance in a list that was read with `brief`. Absent fields have their defaults.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BriefInstanceDoc<'a> {
+    instance_id: &'a Name,
+    address: &'a str,
+    port: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tags: Option<&'a [String]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<&'a Metadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<&'static str>,
+    revision: Revision,
+}
+
+/// An instance in a list.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum ListedInstance<'a> {
+    Whole(InstanceDoc<'a>),
+    Brief(BriefInstanceDoc<'a>),
+}
+
+impl<'a> ListedInstance<'a> {
+    pub(crate) fn whole(service: &'a Name, view: &'a InstanceView) -> ListedInstance<'a> {
+        ListedInstance::Whole(InstanceDoc::new(service, view))
+    }
+
+    pub(crate) fn brief(view: &'a InstanceView) -> ListedInstance<'a> {
+        let InstanceSpec { address, port, tags, weight, metadata } = &view.spec;
+        ListedInstance::Brief(BriefInstanceDoc {
+            instance_id: &view.instance,
+            address,
+            port: *port,
+            tags: (!tags.is_empty()).then_some(tags),
+            weight: (*weight != 1).then_some(*weight),
+            metadata: (!metadata.is_empty()).then_some(metadata),
+            health: (view.health != Health::default()).then(|| view.health.name()),
+            revision: view.revision,
+        })
+    }
+}
+
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct ServiceList<'a> {
@@ -103,7 +149,8 @@ pub(crate) struct ServiceList<'a> {
 pub(crate) struct Page<'a> {
     #[serde(flatten)]
     pub(crate) service: ServiceDoc<'a>,
-    pub(crate) instances: Vec<InstanceDoc<'a>>,
+    #[cfg_attr(test, schema(value_type = Vec<InstanceDoc>))]
+    pub(crate) instances: Vec<ListedInstance<'a>>,
     /// Pass this as `after` to get the next page. Null on the last page.
     #[cfg_attr(test, schema(required, value_type = Option<types::InstanceId>))]
     pub(crate) next: Option<&'a Name>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use wardlock_client::{Committed, TxnStepResult};
 use wardlock_protocol::{Act, Name, Step, Txn, Version};
 
-use super::config::{Form, JsonValue, to_json};
+use super::config::{JsonValue, Values};
 use crate::api::types;
 
 /// The result of a transaction.
@@ -17,12 +17,12 @@ pub(crate) struct TxnDoc<'a> {
 }
 
 impl<'a> TxnDoc<'a> {
-    pub(crate) fn new(txn: &'a Txn, committed: &'a Committed, form: Form) -> TxnDoc<'a> {
+    pub(crate) fn new(txn: &'a Txn, committed: &'a Committed, values: &mut Values) -> TxnDoc<'a> {
         let (branch, steps) =
             if committed.success { (Branch::Success, &txn.success) } else { (Branch::Failure, &txn.failure) };
         TxnDoc {
             branch,
-            results: steps.iter().zip(&committed.steps).map(|(step, done)| StepDoc::new(step, done, form)).collect(),
+            results: steps.iter().zip(&committed.steps).map(|(step, done)| StepDoc::new(step, done, values)).collect(),
         }
     }
 }
@@ -74,9 +74,9 @@ struct StepDoc<'a> {
 }
 
 impl<'a> StepDoc<'a> {
-    fn new(step: &'a Step, done: &'a TxnStepResult, form: Form) -> StepDoc<'a> {
+    fn new(step: &'a Step, done: &'a TxnStepResult, values: &mut Values) -> StepDoc<'a> {
         let (version, content) = (done.version, done.content.as_ref());
-        let (value, encoding) = content.map(|content| to_json(&content.content_type, &content.value, form)).unzip();
+        let (value, encoding) = content.map(|content| values.show(&content.content_type, &content.value)).unzip();
         StepDoc {
             op: match step.act {
                 Act::Get => OperationType::Get,

@@ -5,7 +5,7 @@
 //! - Raw: a `PUT` with a `Content-Type` other than JSON, or with `?raw` and any type. The type is stored with the
 //!   value.
 //! - In a JSON document, `{"value": …}`: a string, or any JSON if the `contentType` is JSON. Other bytes are sent in
-//!   base64, with `"encoding": "base64"`.
+//!   base64, with `"encoding": "base64"`. On a socket, any value can be [attached](crate::api::attached) instead.
 //!
 //! A read returns it in the same two ways: in a JSON document, which with `?exact` keeps every byte, or raw with `?raw`.
 //! Every response that has a version
@@ -29,7 +29,7 @@ use crate::api::{
     consistency::Consistency,
     documents::{
         common::Text,
-        config::{ConfigDoc, ConfiguredDoc, Form, ListedConfigDoc, VersionDoc},
+        config::{ConfigDoc, ConfiguredDoc, Form, ListedConfigDoc, Values, VersionDoc},
     },
     input::{self, Object},
     media_type, outcome,
@@ -139,7 +139,7 @@ impl<B: Backend> Api<B> {
         let query = Query::Config { key: Key::config(path), version };
         let (answer, age) = self.ask(query, consistency, call.timeout).await?;
         let Answer::Config(found) = answer else { return Err(Problem::unexpected_answer()) };
-        age.on(value(found, version, raw, Form::of(request.exact), call))
+        age.on(value(found, version, raw, Form::of(request.exact, call), call))
     }
 
     async fn versions(&self, path: Name, consistency: Consistency, call: &Call<'_>) -> CallResult {
@@ -181,7 +181,7 @@ impl<B: Backend> Api<B> {
                 let request: PutConfigRequest = input::json(call.body).map_err(explain)?;
                 condition = condition.and(request.expected_version.value())?;
                 keeps_type = request.keep_type == Some(true);
-                document(request.value, request.content_type, request.encoding).map_err(explain)?
+                document(request.value, request.content_type, request.encoding, call.attached).map_err(explain)?
             }
         };
         self.configure(path, "put-config", Change::Put(content), keeps_type, condition, call).await
@@ -345,8 +345,9 @@ fn value(found: Option<ConfigView>, version: Option<Version>, raw: bool, form: F
         let value = found.value.as_deref().unwrap_or_default();
         return Ok(Reply::value(value.to_vec(), found.content_type).tagged(found.version));
     }
-    let reply = Reply::ok(&ConfigDoc::new(&found, form))?;
-    Ok(reply.tagged(found.version))
+    let mut values = Values::new(form);
+    let document = ConfigDoc::new(&found, &mut values);
+    Ok(values.reply(&document)?.tagged(found.version))
 }
 
 #[derive(Serialize)]

@@ -22,7 +22,9 @@ use crate::api::{
     consistency::Consistency,
     documents::{
         common::{Seconds, Text},
-        services::{DeregisteredDoc, HeartbeatDoc, InstanceDoc, Page, RegisteredDoc, ServiceDoc, ServiceList},
+        services::{
+            DeregisteredDoc, HeartbeatDoc, InstanceDoc, ListedInstance, Page, RegisteredDoc, ServiceDoc, ServiceList,
+        },
     },
     input::ReadRequest,
     outcome,
@@ -57,6 +59,8 @@ pub(crate) struct ListInstancesRequest {
     healthy: Option<bool>,
     /// Only instances with this tag.
     tag: Option<types::Label>,
+    /// On a socket: leaves out what a client does not need to call an instance, and the fields that have their defaults.
+    brief: Option<bool>,
     after: Option<types::PageCursor>,
     limit: Option<types::Limit>,
     consistency: Option<types::Consistency>,
@@ -120,15 +124,20 @@ impl<B: Backend> Api<B> {
         call: &Call<'_>,
     ) -> CallResult {
         let consistency = Consistency::of(request.consistency, request.max_age)?;
+        let is_brief = request.brief == Some(true);
+        if is_brief && !call.on_socket {
+            return Err(Problem::field("brief", "brief needs a socket"));
+        }
         let (healthy, tag) = (request.healthy == Some(true), request.tag.value());
         let (after, limit) = (request.after.value(), page_size(request.limit));
         let query = Query::Service { key: Key::service(service.clone()), healthy, tag, after, limit };
         let (answer, age, token) = self.ask_list(query, consistency, call.timeout).await?;
         let Answer::Service(page) = answer else { return Err(Problem::unexpected_answer()) };
         let next = page.instances.last().filter(|_| page.more).map(|last| &last.instance);
+        let show = |view| if is_brief { ListedInstance::brief(view) } else { ListedInstance::whole(&service, view) };
         age.on(Reply::ok(&Page {
             service: ServiceDoc { service: &service, total: page.total, healthy: page.healthy },
-            instances: page.instances.iter().map(|view| InstanceDoc::new(&service, view)).collect(),
+            instances: page.instances.iter().map(show).collect(),
             next,
             revision: page.revision,
             token,

@@ -11,11 +11,11 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::time::Instant;
-use wardlock_client::{Snapshot, WatchError, WatchToken, internal::Update};
+use wardlock_client::{Snapshot, WatchError, internal::Update};
 use wardlock_link::requests::trace;
-use wardlock_protocol::{ConfigView, Name};
+use wardlock_protocol::ConfigView;
 
 use super::watch::{self, Slot, socket::LIFETIME};
 use crate::api::{
@@ -23,7 +23,8 @@ use crate::api::{
     call::TIMEOUT,
     documents::{
         common::Text,
-        config::{Form, JsonValue, VersionDoc, to_json},
+        config::{Form, Values},
+        snapshot::SnapshotDoc,
     },
     types::{self, Optional},
 };
@@ -42,7 +43,7 @@ const READ_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct SnapshotRequest {
     /// Only paths with this prefix.
     prefix: Option<types::Prefix>,
-    /// `false` leaves out the values.
+    /// `false` returns only the `paths`.
     values: Option<bool>,
     /// Returns each value as a string with its `encoding`, so that JSON keeps every byte, too.
     exact: Option<bool>,
@@ -54,7 +55,7 @@ pub(crate) struct SnapshotRequest {
 
 impl<B: Backend> Api<B> {
     pub(crate) async fn get_config_snapshot(&self, request: SnapshotRequest, call: &Call<'_>) -> CallResult {
-        let (prefix, form) = (request.prefix.value().unwrap_or_default(), Form::of(request.exact));
+        let (prefix, form) = (request.prefix.value().unwrap_or_default(), Form::of(request.exact, call));
         let with_values = request.values != Some(false);
         let since = request.since.value().map(|text| watch::token("since", &text)).transpose()?;
         if request.follow != Some(true) {
@@ -113,32 +114,35 @@ struct Sending {
 }
 
 impl Sending {
-    fn next_part(&mut self) -> SnapshotDoc<'_> {
+    fn next_part(&mut self) -> (SnapshotDoc<'_>, Values) {
         let views = part(&self.snapshot.values[self.sent..]);
         self.sent += views.len();
-        let token = (self.sent == self.snapshot.values.len()).then_some(Text(&self.snapshot.token));
-        SnapshotDoc { token, ..SnapshotDoc::of(views, self.form) }
+        let (mut document, values) = SnapshotDoc::of(views, self.form);
+        document.token = (self.sent == self.snapshot.values.len()).then_some(Text(&self.snapshot.token));
+        (document, values)
     }
 
     fn answers(mut self) -> CallResult {
-        let part = self.next_part();
-        let (is_last, reply) = (part.token.is_some(), Reply::ok(&part)?);
+        let (part, values) = self.next_part();
+        let (is_last, reply) = (part.token.is_some(), values.reply(&part)?);
         Ok(if is_last { reply } else { reply.followed_by(async move { self.answers() }.boxed()) })
     }
 
     fn document(mut self) -> CallResult {
         if part(&self.snapshot.values).len() == self.snapshot.values.len() {
-            return Reply::ok(&self.next_part());
+            return self.answers();
         }
+        let first = if self.form.is_some() { r#"{"configs":["# } else { r#"{"paths":["# };
         let chunks = std::iter::from_fn(move || (self.sent < self.snapshot.values.len()).then(|| self.next_chunk()));
-        Ok(Reply::chunks(br#"{"configs":["#.to_vec(), stream::iter(chunks).boxed()))
+        Ok(Reply::chunks(first.into(), stream::iter(chunks).boxed()))
     }
 
     /// The next items of the list, and after the last of them the end of the document.
     fn next_chunk(&mut self) -> Bytes {
-        let SnapshotDoc { configs, token, .. } = self.next_part();
+        let (SnapshotDoc { configs, paths, token, .. }, _) = self.next_part();
         // Serialization cannot fail: the documents only have strings and numbers.
-        let list = serde_json::to_string(&configs).unwrap_or_default();
+        let list = configs.map_or_else(|| serde_json::to_string(&paths), |configs| serde_json::to_string(&configs));
+        let list = list.unwrap_or_default();
         let items = list.trim_start_matches('[').trim_end_matches(']');
         match token {
             Some(Text(token)) => format!("{items}],\"token\":\"{token}\"}}\n").into(),
@@ -159,13 +163,13 @@ impl Following {
     /// The next answer for an update, of whose changes some are `sent`.
     fn answer(self, update: Update, sent: usize) -> CallResult {
         let views = part(&update.changes[sent..]);
-        let (sent, mut part) = (sent + views.len(), SnapshotDoc::of(views, Some(self.form)));
+        let (sent, (mut part, values)) = (sent + views.len(), SnapshotDoc::of(views, Some(self.form)));
         if sent < update.changes.len() {
-            return Ok(Reply::ok(&part)?.followed_by(async move { self.answer(update, sent) }.boxed()));
+            return Ok(values.reply(&part)?.followed_by(async move { self.answer(update, sent) }.boxed()));
         }
         (part.token, part.replace) = (Some(Text(&update.token)), update.replaces);
         part.complete_after_ms = update.complete_after.map(|after| after.as_millis() as u64);
-        let reply = Reply::ok(&part)?;
+        let reply = values.reply(&part)?;
         Ok(if self.began.elapsed() < LIFETIME { reply.followed_by(self.next()) } else { reply })
     }
 
@@ -177,61 +181,5 @@ impl Following {
             }
             self.answer(update, 0)
         })
-    }
-}
-
-/// The values with a prefix, in one state.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ConfigSnapshot))]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct SnapshotDoc<'a> {
-    /// Sorted by path.
-    configs: Vec<EntryDoc<'a>>,
-    /// With `follow`: the paths that no longer have a value.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(test, schema(required = false, value_type = Vec<types::Name>))]
-    deleted: Vec<&'a Name>,
-    /// Watch from this token to get all later changes. On a socket, only the last answer of a state has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schema(value_type = Option<types::WatchToken>))]
-    token: Option<Text<&'a WatchToken>>,
-    /// With `follow`: this state replaces all earlier entries.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(test, schema(required = false))]
-    replace: bool,
-    /// With `follow`: this state has every change that was complete this long after the call was sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    complete_after_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SnapshotEntry))]
-struct EntryDoc<'a> {
-    #[cfg_attr(test, schema(value_type = types::Name))]
-    path: &'a Name,
-    /// Absent with `values=false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
-    value: Option<JsonValue<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    encoding: Option<types::Encoding>,
-    #[serde(flatten)]
-    version: VersionDoc<'a>,
-}
-
-impl<'a> SnapshotDoc<'a> {
-    fn of(views: &'a [ConfigView], form: Option<Form>) -> SnapshotDoc<'a> {
-        let entry = |view: &'a ConfigView| {
-            let shown = form.zip(view.value.as_deref()).map(|(form, value)| to_json(&view.content_type, value, form));
-            let (value, encoding) = shown.unzip();
-            EntryDoc { path: &view.path, value, encoding: encoding.flatten(), version: view.into() }
-        };
-        SnapshotDoc {
-            configs: views.iter().filter(|view| !view.deleted).map(entry).collect(),
-            deleted: views.iter().filter(|view| view.deleted).map(|view| &view.path).collect(),
-            token: None,
-            replace: false,
-            complete_after_ms: None,
-        }
     }
 }

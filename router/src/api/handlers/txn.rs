@@ -13,9 +13,9 @@ use wardlock_protocol::{Act, Compare, Key, Kind, Outcome, Step, Test, Txn, limit
 use self::draft::TxnDraft;
 use super::config::value;
 use crate::api::{
-    Api, Backend, Call, CallResult, Code, Problem, Reply,
+    Api, Backend, Call, CallResult, Code, Problem,
     documents::{
-        config::Form,
+        config::{Form, Values},
         txn::{OperationType, TxnDoc},
     },
     input, outcome,
@@ -44,6 +44,8 @@ pub(crate) struct TransactionRequest {
     failure: Option<Operations>,
     /// Returns each value as a string with its `encoding`, so that JSON keeps every byte, too.
     exact: Option<bool>,
+    /// The idempotency key is random and serves no other request, so the cluster saves the write that detects its reuse.
+    unique_key: Option<bool>,
 }
 
 /// A comparison. It has one of `path`, `lock` and `election`: a path with `version`, `exists` or `value`, a lock or an
@@ -90,19 +92,26 @@ types::lists! {
 
 impl<B: Backend> Api<B> {
     pub(crate) async fn run_transaction(&self, request: TransactionRequest, call: &Call<'_>) -> CallResult {
-        let (form, draft) = (Form::of(request.exact), transaction(request)?);
-        let request = call.keyed("txn", &[call.body]);
-        let needs_key = !draft.txn.only_reads_paths();
+        let (form, has_unique_key) = (Form::of(request.exact, call), request.unique_key == Some(true));
+        let draft = transaction(request, call.attached)?;
+        let request = match call.attached {
+            Some(attached) => call.keyed("txn", &[call.body, attached]),
+            None => call.keyed("txn", &[call.body]),
+        };
+        let needs_key = !has_unique_key && !draft.txn.only_reads_paths();
         let recorded = async { if needs_key { self.record_key(call, "txn", &[], &request).await } else { Ok(()) } };
         let resolved = draft.resolve(self.backend(), call.left_to_begin()).err_into();
         let ((), txn) = try_join(recorded, resolved).await?;
         let _slot = self.reserve_write(txn.bytes(), call.left_to_begin()).await?;
         let committed = self.backend().transact(txn.clone(), request, call.left()).await.map_err(refusal)?;
-        Reply::ok(&TxnDoc::new(&txn, &committed, form))
+        let mut values = Values::new(form);
+        let document = TxnDoc::new(&txn, &committed, &mut values);
+        values.reply(&document)
     }
 }
 
-pub(crate) fn transaction(request: TransactionRequest) -> Result<TxnDraft, Problem> {
+pub(crate) fn transaction(request: TransactionRequest, attached: Option<&[u8]>) -> Result<TxnDraft, Problem> {
+    let (comparison, step) = (|item| comparison(item, attached), |item| step(item, attached));
     let compare = input::each("compare", request.compare.value().unwrap_or_default(), comparison)?;
     let success = input::each("success", request.success.value().unwrap_or_default(), step)?;
     let failure = input::each("failure", request.failure.value().unwrap_or_default(), step)?;
@@ -116,7 +125,7 @@ pub(crate) fn transaction(request: TransactionRequest) -> Result<TxnDraft, Probl
 }
 
 /// Also returns the JSON of a compared value that has no encoding.
-fn comparison(mut item: Comparison) -> Result<(Compare, Option<Box<RawValue>>), Problem> {
+fn comparison(mut item: Comparison, attached: Option<&[u8]>) -> Result<(Compare, Option<Box<RawValue>>), Problem> {
     let mut as_read = None;
     let exactly_one = |fields: &str| Code::InvalidField.because(format!("exactly one of {fields} is required"));
     let key = match (item.path, item.lock, item.election) {
@@ -134,7 +143,7 @@ fn comparison(mut item: Comparison) -> Result<(Compare, Option<Box<RawValue>>), 
                 if item.encoding.is_none() {
                     as_read = Some(value.as_ref().map(|value| value.0.clone()).unwrap_or_default());
                 }
-                Test::Value(value::document(value, item.content_type.take(), item.encoding.take())?.value)
+                Test::Value(value::document(value, item.content_type.take(), item.encoding.take(), attached)?.value)
             }
             _ => return Err(exactly_one("version, exists, value")),
         }
@@ -157,7 +166,7 @@ fn comparison(mut item: Comparison) -> Result<(Compare, Option<Box<RawValue>>), 
     Ok((Compare { key, test }, as_read))
 }
 
-fn step(item: Operation) -> Result<Step, Problem> {
+fn step(item: Operation, attached: Option<&[u8]>) -> Result<Step, Problem> {
     let Operation { path, op, value, content_type, encoding, keep_type } = item;
     if op != OperationType::Put {
         refuse_unused(&[
@@ -170,9 +179,9 @@ fn step(item: Operation) -> Result<Step, Problem> {
     let act = match op {
         OperationType::Get => Act::Get,
         OperationType::Put if keep_type == Some(true) => {
-            Act::PutKeepingType(value::document(value, content_type, encoding)?)
+            Act::PutKeepingType(value::document(value, content_type, encoding, attached)?)
         }
-        OperationType::Put => Act::Put(value::document(value, content_type, encoding)?),
+        OperationType::Put => Act::Put(value::document(value, content_type, encoding, attached)?),
         OperationType::Delete => Act::Delete,
     };
     Ok(Step { key: Key::config(path.0), act })

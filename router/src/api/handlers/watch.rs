@@ -89,7 +89,7 @@ impl<B: Backend> Api<B> {
                 .because("limit needs wait: a stream has no pages")
                 .with("field", "limit"));
         }
-        let (form, confirms) = (Form::of(request.exact), request.confirm == Some(true));
+        let (form, confirms) = (Form::of(request.exact, call), request.confirm == Some(true));
         if wait.is_none() && call.on_socket {
             return self.watch_on_socket(patterns, since, form, confirms, call).await;
         }

@@ -12,6 +12,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use http::StatusCode;
 use smol_str::SmolStr;
 use tokio::{sync::oneshot, task::coop, time::Instant};
+use tungstenite::protocol::frame::coding::Data;
 use wardlock_link::requests::Protocol;
 use wardlock_wire::RequestOutcome;
 
@@ -227,7 +228,7 @@ impl<B: Backend> Calls<B> {
 
     fn finish(&mut self, id: u64, call: InFlight, mut reply: Reply) {
         self.is_unauthenticated |= reply.status == StatusCode::UNAUTHORIZED;
-        let (bytes, mut charge) = (reply.body.len(), Charge::default());
+        let (bytes, mut charge) = (reply.bytes(), Charge::default());
         if bytes > SMALL_ANSWER_BYTES {
             match (self.account.charge(bytes), call.kind) {
                 (Some(more), _) => charge += more,
@@ -256,12 +257,13 @@ impl<B: Backend> Calls<B> {
         holds_back
     }
 
-    /// Returns a function that writes the answers that fit into one message. Call it when the previous message is sent.
-    pub(super) fn next_message(&mut self) -> Option<impl FnOnce(&mut BytesMut)> {
+    /// Returns a function that writes the answers that fit into one message, and returns the kind of that message. Call
+    /// it when the previous message is sent.
+    pub(super) fn next_message(&mut self) -> Option<impl FnOnce(&mut BytesMut) -> Data> {
         self.account.refund(std::mem::take(&mut self.writing));
         let mut size = 0;
         let fitting = self.answers.iter().take_while(|answer| {
-            size += ENVELOPE_BYTES + answer.reply.body.len();
+            size += ENVELOPE_BYTES + answer.reply.bytes();
             size <= MESSAGE_BYTES
         });
         let count = fitting.count().max(1).min(self.answers.len());
@@ -272,12 +274,20 @@ impl<B: Backend> Calls<B> {
         }
         Some(move |message: &mut BytesMut| {
             message.reserve(size);
+            let mut attached = Vec::new();
             for (index, Answer { id, reply, charge, holds_back }) in self.answers.drain(..count).enumerate() {
                 message.put_u8(if index == 0 { b'[' } else { b',' });
                 message::write_answer(message, id, &reply, holds_back.is_some());
+                attached.extend(reply.attached);
                 self.writing += charge;
             }
             message.put_u8(b']');
+            if attached.is_empty() {
+                return Data::Text;
+            }
+            message.put_u8(0);
+            attached.iter().flat_map(|attached| attached.values()).for_each(|value| message.extend_from_slice(value));
+            Data::Binary
         })
     }
 }

@@ -163,14 +163,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         output.extend_from_slice(message);
     }
 
-    /// Queues a text message that `write` appends straight to the output, which must be flushed.
-    pub(super) fn send_text(&mut self, write: impl FnOnce(&mut BytesMut)) {
+    /// Queues a message that `write` appends straight to the output, which must be flushed. `write` returns its kind.
+    pub(super) fn send_with(&mut self, write: impl FnOnce(&mut BytesMut) -> Data) {
         let output = &mut self.buffers.output;
         assert!(output.is_empty(), "the unused room of a header can only be cut off at the front");
         output.put_bytes(0, HEADER_BYTES);
-        write(output);
+        let kind = write(output);
         let length = (output.len() - HEADER_BYTES) as u64;
-        let header = FrameHeader { opcode: OpCode::Data(Data::Text), ..FrameHeader::default() };
+        let header = FrameHeader { opcode: OpCode::Data(kind), ..FrameHeader::default() };
         output.advance(HEADER_BYTES - header.len(length));
         header.format(length, &mut &mut output[..]).expect("the header has room");
     }

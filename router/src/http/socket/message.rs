@@ -1,9 +1,9 @@
-//! The JSON of messages: calls from the client, and answers to it.
+//! The JSON of messages, and the bytes behind it: calls from the client, and answers to it.
 //!
 //! A message of well-formed calls is parsed in one pass. Any other is parsed again item by item, so that each error
 //! names its call and its field.
 
-use std::{borrow::Cow, fmt, io::Write, marker::PhantomData, time::Duration};
+use std::{borrow::Cow, ffi::CStr, fmt, io::Write, marker::PhantomData, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 use http::Method;
@@ -37,13 +37,48 @@ pub(super) type Parsed<'a> = Result<(u64, Result<Item<'a>, Problem>), Problem>;
 
 /// Hands each item of a message to `take`.
 pub(super) fn parse(message: &[u8], mut take: impl FnMut(Parsed<'_>)) {
-    if let Some(calls) = plain_calls(message) {
-        return calls.iter().for_each(|InBraces(call)| take(Ok((call.id, call.request().map(Item::Call)))));
+    let json = CStr::from_bytes_until_nul(message).map_or(message, CStr::to_bytes);
+    let mut attached = message.get(json.len() + 1..).unwrap_or_default();
+    if let Some(calls) = plain_calls(json) {
+        if let Err(problem) = check_attached(calls.iter().map(|InBraces(call)| call.attached), attached) {
+            return take(Err(problem));
+        }
+        for InBraces(call) in &calls {
+            let own = take_attached(&mut attached, call.attached);
+            take(Ok((call.id, call.request(own).map(Item::Call))));
+        }
+        return;
     }
-    match split(message) {
-        Ok(items) => items.into_iter().for_each(|item| take(read(item))),
+    let items = split(json).and_then(|items| {
+        check_attached(items.iter().map(|item| attached_length(item)), attached)?;
+        Ok(items)
+    });
+    match items {
+        Ok(items) => {
+            items.into_iter().for_each(|item| take(read(item, take_attached(&mut attached, attached_length(item)))));
+        }
         Err(problem) => take(Err(problem)),
     }
+}
+
+/// Refuses a message unless its calls name all its bytes. One wrong length would give the later calls wrong values.
+fn check_attached(lengths: impl Iterator<Item = Option<u32>>, attached: &[u8]) -> Result<(), Problem> {
+    let (named, present) = (lengths.flatten().map(u64::from).sum::<u64>(), attached.len() as u64);
+    if named == present {
+        return Ok(());
+    }
+    let detail =
+        format!("no call of this message was run: its calls name {named} attached bytes, but it has {present}");
+    Err(Problem::field("attached", detail))
+}
+
+fn take_attached<'a>(attached: &mut &'a [u8], length: Option<u32>) -> Option<&'a [u8]> {
+    attached.split_off(..length? as usize)
+}
+
+/// The field `attached` of an item, if it is valid.
+fn attached_length(item: &RawValue) -> Option<u32> {
+    take_json(&mut Object::json(item.get().as_bytes()).ok()?, "attached")?.parse().ok()
 }
 
 fn plain_calls(message: &[u8]) -> Option<Vec<InBraces<'_>>> {
@@ -63,14 +98,15 @@ struct PlainCall<'a> {
     body: Option<&'a RawValue>,
     key: Option<&'a RawValue>,
     timeout: Option<&'a RawValue>,
+    attached: Option<u32>,
 }
 
 impl<'a> PlainCall<'a> {
-    fn request(&self) -> Result<Request<&'a str>, Problem> {
+    fn request(&self, attached: Option<&'a [u8]>) -> Result<Request<&'a str>, Problem> {
         let method: BatchMethod = read_field("method", Input::Text(self.method.into()), PhantomData)?;
         let key = self.key.map(|key| read_field("key", Input::Json(key), PhantomData)).transpose()?;
         let timeout = self.timeout.map(|time| read_field("timeout", Input::Json(time), PhantomData)).transpose()?;
-        request(&method.into(), &self.path, self.body.map(RawValue::get), key, timeout)
+        request(&method.into(), &self.path, self.body.map(RawValue::get), attached, key, timeout)
     }
 }
 
@@ -144,6 +180,7 @@ pub(super) struct Request<T> {
 pub(super) struct Arguments<T> {
     query: SmolStr,
     body: T,
+    attached: Option<Box<[u8]>>,
     key: Option<String>,
     timeout: Option<Duration>,
 }
@@ -163,14 +200,14 @@ struct AbandonFields {
     abandon: bool,
 }
 
-fn read(item: &RawValue) -> Parsed<'_> {
+fn read<'a>(item: &'a RawValue, attached: Option<&[u8]>) -> Parsed<'a> {
     const ID: &str = "each item must be an object whose id is a whole number, 0 or higher";
     if !item.get().starts_with('{') {
         return Err(Problem::field("id", ID));
     }
     let mut fields = Object::json(item.get().as_bytes())?;
     let id = take_json(&mut fields, "id").and_then(|id| id.parse().ok()).ok_or_else(|| Problem::field("id", ID))?;
-    Ok((id, if fields.has("abandon") { read_abandon(fields) } else { read_call(fields).map(Item::Call) }))
+    Ok((id, if fields.has("abandon") { read_abandon(fields) } else { read_call(fields, attached).map(Item::Call) }))
 }
 
 fn take_json<'a>(fields: &mut Object<'a>, name: &str) -> Option<&'a str> {
@@ -187,17 +224,21 @@ fn read_abandon(fields: Object<'_>) -> Result<Item<'_>, Problem> {
     }
 }
 
-fn read_call(mut fields: Object<'_>) -> Result<Request<&str>, Problem> {
+fn read_call<'a>(mut fields: Object<'a>, attached: Option<&[u8]>) -> Result<Request<&'a str>, Problem> {
+    if take_json(&mut fields, "attached").is_some_and(|length| length != "null") && attached.is_none() {
+        return Err(Problem::field("attached", "attached: must be a number of bytes"));
+    }
     let body = take_json(&mut fields, "body");
     fields.take("abandon");
     let CallFields { method, path, key, timeout } = fields.read()?;
-    request(&method.into(), &path, body, key, timeout)
+    request(&method.into(), &path, body, attached, key, timeout)
 }
 
 fn request<'a>(
     method: &Method,
     path: &str,
     body: Option<&'a str>,
+    attached: Option<&[u8]>,
     key: Option<types::IdempotencyKey>,
     timeout: Option<types::Timeout>,
 ) -> Result<Request<&'a str>, Problem> {
@@ -223,15 +264,19 @@ fn request<'a>(
         }
         _ => {}
     }
+    if attached.is_some_and(|bytes| !bytes.is_empty()) && !(route.has_values() && body.is_some()) {
+        return Err(Problem::field("attached", "attached: this call takes no values"));
+    }
     let timeout = timeout.value().map(|timeout| Duration::from_millis(timeout.0));
-    let input = Arguments { query: query.into(), body: body.unwrap_or_default(), key: key.value(), timeout };
+    let (body, attached) = (body.unwrap_or_default(), attached.map(Box::from));
+    let input = Arguments { query: query.into(), body, attached, key: key.value(), timeout };
     Ok(Request { route, input })
 }
 
 impl Request<&str> {
     /// The bytes of the input.
     pub(super) fn size(&self) -> usize {
-        self.input.query.len() + self.input.body.len()
+        self.input.query.len() + self.input.body.len() + self.input.attached.as_ref().map_or(0, |bytes| bytes.len())
     }
 
     /// Whether the call keeps a session alive or frees something. Refusing it would only make an overload worse.
@@ -264,8 +309,8 @@ impl Request<&str> {
 
     /// Copies the body. A share of the message would be cheaper, but one long wait would keep all of it in memory.
     pub(super) fn into_owned(self) -> Request<SmolStr> {
-        let Arguments { query, body, key, timeout } = self.input;
-        Request { route: self.route, input: Arguments { query, body: body.into(), key, timeout } }
+        let Arguments { query, body, attached, key, timeout } = self.input;
+        Request { route: self.route, input: Arguments { query, body: body.into(), attached, key, timeout } }
     }
 }
 
@@ -284,7 +329,7 @@ impl Arguments<SmolStr> {
 
     pub(super) fn call(&self, arrived: Instant) -> Result<Call<'_>, Problem> {
         let mut call = Call::arrived_at(arrived, &self.query, self.body.as_bytes());
-        call.on_socket = true;
+        (call.on_socket, call.attached) = (true, self.attached.as_deref());
         let call = self.timeout.map_or(call, |timeout| call.with_timeout(timeout));
         self.key.as_ref().map_or(Ok(call), |key| call.with_key(key.as_bytes()))
     }
@@ -301,6 +346,9 @@ pub(super) fn write_answer(message: &mut BytesMut, id: Option<u64>, reply: &Repl
     if let Some(after) = reply.problem().and_then(Problem::retry_after) {
         let _ = write!(message.writer(), r#","retryAfterMs":{}"#, after.as_millis());
     }
+    if let Some(attached) = &reply.attached {
+        let _ = write!(message.writer(), r#","attached":{}"#, attached.bytes());
+    }
     message.put_u8(b',');
     reply.write_fields(message);
     message.put_u8(b'}');
@@ -312,8 +360,8 @@ mod tests {
 
     fn describe(parsed: Parsed<'_>) -> String {
         match parsed {
-            Ok((id, Ok(Item::Call(Request { route, input: Arguments { query, body, key, timeout } })))) => {
-                format!("{:?}", (id, route, query, body, key, timeout))
+            Ok((id, Ok(Item::Call(Request { route, input: Arguments { query, body, attached, key, timeout } })))) => {
+                format!("{:?}", (id, route, query, body, attached, key, timeout))
             }
             other => format!("{:?}", other.map(|(id, item)| (id, item.err()))),
         }
@@ -335,7 +383,7 @@ mod tests {
         for message in messages {
             let mut found = Vec::new();
             parse(message.as_bytes(), |item| found.push(describe(item)));
-            assert_eq!(found, [describe(read(split(message.as_bytes()).unwrap()[0]))], "{message}");
+            assert_eq!(found, [describe(read(split(message.as_bytes()).unwrap()[0], None))], "{message}");
         }
     }
 }

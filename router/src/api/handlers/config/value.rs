@@ -5,7 +5,7 @@ use http::HeaderValue;
 use wardlock_protocol::{Blob, ConfigView, Content, limits};
 
 use crate::api::{
-    Problem,
+    Problem, attached,
     documents::config::compact,
     media_type,
     types::{Encoding, Json, Label, Optional},
@@ -23,11 +23,12 @@ pub(crate) fn file(body: &[u8]) -> Result<Content, Problem> {
     content(if std::str::from_utf8(body).is_ok() { Content::TEXT } else { Content::BYTES }.to_owned(), body)
 }
 
-/// Combines the fields `value`, `contentType` and `encoding` of a document.
+/// Combines the fields `value`, `contentType` and `encoding` of a document, and the bytes that are attached to its call.
 pub(crate) fn document(
     value: Option<Json>,
     content_type: Option<Label>,
     encoding: Option<Encoding>,
+    attached: Option<&[u8]>,
 ) -> Result<Content, Problem> {
     let given = content_type.value();
     let is_json = given.as_deref().is_some_and(media_type::is_json);
@@ -52,6 +53,9 @@ pub(crate) fn document(
         }
         Some(Encoding::Text) if is_text => {
             content(given.unwrap_or_else(|| Content::TEXT.to_owned()), text()?.as_bytes())
+        }
+        Some(Encoding::Attached) => {
+            content(given.unwrap_or_else(|| Content::BYTES.to_owned()), attached::select(attached, &value)?)
         }
         Some(_) => Err(Problem::field("value", "with an encoding, value must be a string")),
     }

@@ -2,8 +2,7 @@
 
 use serde_json::json;
 
-use super::SnapshotDoc;
-use crate::api::{Code, openapi::Operation, types::examples::WATCH_TOKEN};
+use crate::api::{Code, documents::snapshot::SnapshotDoc, openapi::Operation, types::examples::WATCH_TOKEN};
 
 pub(crate) fn get_config_snapshot(op: Operation) -> Operation {
     let entry = json!({

@@ -10,7 +10,7 @@ use wardlock_protocol::{Act, Answer, Compare, Query, Step, Test, Txn};
 
 use crate::api::{
     Backend,
-    documents::config::{Form, JsonValue, compact, to_json},
+    documents::config::{JsonValue, Values, compact},
     handlers::config::value::kept_type,
 };
 
@@ -64,7 +64,7 @@ async fn take_stored_bytes(
     let query = Query::Config { key: compare.key.clone(), version: None };
     if let Answer::Config(Some(stored)) = backend.read(query, timeout).await?
         && let Some(bytes) = stored.value
-        && let (JsonValue::Json(shown), _) = to_json(&stored.content_type, &bytes, Form::Readable)
+        && let (JsonValue::Json(shown), _) = Values::readable().show(&stored.content_type, &bytes)
         && shown.get() == compact(json).get()
     {
         compare.test = Test::Value(bytes.clone());

@@ -11,9 +11,13 @@ use super::record_lag;
 #[cfg(test)]
 use crate::api::types;
 use crate::api::{
-    Backend, CallResult, Reply,
+    Backend, CallResult,
     call::TIMEOUT,
-    documents::{common::Text, config::Form, events::EventDoc},
+    documents::{
+        common::Text,
+        config::{Form, Values},
+        events::EventDoc,
+    },
 };
 
 /// The size from which a page takes no further event.
@@ -50,7 +54,7 @@ impl Page {
     }
 
     pub(super) async fn reply(mut self, backend: &impl Backend, complete_after: Option<Duration>) -> CallResult {
-        if self.form == Form::Exact {
+        if self.form != Form::Readable {
             let mut reads = Vec::new();
             for watched in self.events.iter_mut().filter(|watched| missing_bytes(watched).is_some()) {
                 reads.push(add_value(backend, watched));
@@ -58,9 +62,10 @@ impl Page {
             try_join_all(reads).await?;
         }
         self.events.iter().for_each(|watched| record_lag(watched.event.at));
-        let events = self.events.iter().map(|watched| EventDoc::new(watched, self.form)).collect();
+        let mut values = Values::new(self.form);
+        let events = self.events.iter().map(|watched| EventDoc::new(watched, &mut values)).collect();
         let complete_after_ms = complete_after.map(|after| after.as_millis() as u64);
-        Reply::ok(&PageDoc { events, next: Text(self.next), complete_after_ms })
+        values.reply(&PageDoc { events, next: Text(self.next), complete_after_ms })
     }
 }
 
@@ -71,7 +76,7 @@ fn missing_bytes(watched: &WatchEvent) -> Option<usize> {
 }
 
 fn size(watched: &WatchEvent, form: Form) -> usize {
-    let added = missing_bytes(watched).filter(|_| form == Form::Exact).unwrap_or(0);
+    let added = missing_bytes(watched).filter(|_| form != Form::Readable).unwrap_or(0);
     postcard::experimental::serialized_size(&watched.event).unwrap_or_default() + added
 }
 

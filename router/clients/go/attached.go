@@ -1,0 +1,40 @@
+package wardlock
+
+import (
+	"bytes"
+	"maps"
+)
+
+// A span is the offset and the length of a value among the bytes that are attached to a call or an answer.
+type span [2]int
+
+// An attachment has the bytes of a call or an answer. A result that embeds one gets those of its answer.
+type attachment struct{ attached []byte }
+
+func (a *attachment) receive(attached []byte) { a.attached = attached }
+
+// add copies the value of these fields, if they have one, and returns the fields that refer to it.
+func (a *attachment) add(f fields) fields {
+	data, ok := f["value"].([]byte)
+	if !ok {
+		return f
+	}
+	f = maps.Clone(f)
+	f["value"], f["encoding"] = span{len(a.attached), len(data)}, "attached"
+	a.attached = append(a.attached, data...)
+	return f
+}
+
+// take returns a value that keeps no other value in memory.
+func (a attachment) take(s span) ([]byte, error) {
+	offset, length := s[0], s[1]
+	switch {
+	case offset < 0 || length < 0 || length > len(a.attached)-offset:
+		return nil, newError("internal", nil, "a value lies outside the %d bytes of its answer", len(a.attached))
+	case length == 0:
+		return []byte{}, nil
+	case length == len(a.attached):
+		return a.attached, nil
+	}
+	return bytes.Clone(a.attached[offset : offset+length]), nil
+}
