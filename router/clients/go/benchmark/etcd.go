@@ -2,7 +2,8 @@ package main
 
 import (
 	"context"
-	"strconv"
+	"errors"
+	"fmt"
 	"time"
 
 	etcd "go.etcd.io/etcd/client/v3"
@@ -10,46 +11,78 @@ import (
 	"go.etcd.io/etcd/client/v3/naming/endpoints"
 )
 
-// etcdSystem uses the recipes of etcd's own library. All tasks share one session, unless they compete for a lock.
+// etcdSystem uses the recipes of etcd's own library. All callers share one session, unless they compete for a lock.
 type etcdSystem struct {
-	client  *etcd.Client
-	session *concurrency.Session
+	client   *etcd.Client
+	sessions []*concurrency.Session
 }
 
-func connectEtcd(ctx context.Context, address string) (system, error) {
+func connectEtcd(ctx context.Context, address string, w workload) (system, error) {
+	return dialEtcd(ctx, address, w.sessions())
+}
+
+func dialEtcd(ctx context.Context, address string, sessions int) (etcdSystem, error) {
 	client, err := etcd.New(etcd.Config{Endpoints: []string{address}})
 	if err != nil {
-		return nil, err
+		return etcdSystem{}, err
 	}
+	s := etcdSystem{client, make([]*concurrency.Session, sessions)}
 	// Without a deadline, the client would wait forever for a server that is down.
 	granting, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	lease, err := client.Grant(granting, 60)
-	if err != nil {
-		return nil, err
-	}
-	session, err := concurrency.NewSession(client, concurrency.WithLease(lease.ID))
-	return etcdSystem{client, session}, err
+	return s, forEach(sessions, 1, func(caller, _ int) error {
+		lease, err := client.Grant(granting, 60)
+		if err == nil {
+			s.sessions[caller], err = concurrency.NewSession(client, concurrency.WithLease(lease.ID))
+		}
+		return err
+	})
 }
 
-func (etcdSystem) module() string { return "go.etcd.io/etcd/client/v3" }
+func (etcdSystem) library() string { return module("go.etcd.io/etcd/client/v3") }
 
-func (s etcdSystem) Close() error { return s.session.Close() }
+func (s etcdSystem) Close() error {
+	err := forEach(len(s.sessions), 1, func(caller, _ int) error { return s.sessions[caller].Close() })
+	return errors.Join(err, s.client.Close())
+}
+
+func (s etcdSystem) put(ctx context.Context, path string, value []byte) error {
+	_, err := s.client.Put(ctx, path, string(value))
+	return err
+}
+
+func (s etcdSystem) has(ctx context.Context, path string) (bool, error) {
+	response, err := s.client.Get(ctx, path, etcd.WithCountOnly())
+	return err == nil && response.Count > 0, err
+}
+
+func (s etcdSystem) register(ctx context.Context, service string, index int) error {
+	manager, err := endpoints.NewManager(s.client, service)
+	if err != nil {
+		return err
+	}
+	return manager.AddEndpoint(ctx, endpointKey(service, index), endpoint, etcd.WithLease(s.sessions[0].Lease()))
+}
+
+var endpoint = endpoints.Endpoint{Addr: fmt.Sprintf("%s:%d", instanceHost, instancePort)}
+
+func endpointKey(service string, index int) string { return fmt.Sprintf("%s/%d", service, index) }
 
 func (s etcdSystem) prepare(ctx context.Context, w workload) (operation, error) {
+	// The library takes a value as a string, so its callers have one already.
 	value := string(w.value)
-	put := func(task, index int) error {
-		_, err := s.client.Put(ctx, w.path(task, index), value)
+	put := func(caller int) error {
+		_, err := s.client.Put(ctx, w.path(caller, 0), value)
 		return err
 	}
 	switch w.feature {
 	case "lock", "lock-set":
-		return func(task int) error { return lockAll(ctx, s.session, w, task) }, nil
+		return func(caller int) error { return lockAll(ctx, s.sessions[0], w, caller) }, nil
 	case "contend":
-		return s.contend(ctx, w)
+		return func(caller int) error { return lockAll(ctx, s.sessions[caller], w, 0) }, nil
 	case "campaign":
-		return func(task int) error {
-			election := concurrency.NewElection(s.session, w.name(task, 0))
+		return func(caller int) error {
+			election := concurrency.NewElection(s.sessions[0], w.name(caller, 0))
 			if err := election.Campaign(ctx, "candidate"); err != nil {
 				return err
 			}
@@ -63,44 +96,52 @@ func (s etcdSystem) prepare(ctx context.Context, w workload) (operation, error) 
 			}
 			return session.Close()
 		}, nil
-	case "register", "lookup":
-		return s.service(ctx, w)
+	case "register":
+		return func(caller int) error {
+			if err := s.register(ctx, w.name(caller, 0), 0); err != nil {
+				return err
+			}
+			manager, err := endpoints.NewManager(s.client, w.name(caller, 0))
+			if err != nil {
+				return err
+			}
+			return manager.DeleteEndpoint(ctx, endpointKey(w.name(caller, 0), 0))
+		}, nil
 	case "get":
-		return func(task int) error {
-			response, err := s.client.Get(ctx, w.path(task, 0))
+		return func(caller int) error {
+			response, err := s.client.Get(ctx, w.path(caller, 0))
 			if err != nil {
 				return err
 			}
 			return expect(len(response.Kvs), 1, nil)
-		}, w.forEach(w.tasks, put)
+		}, nil
 	case "put":
-		return func(task int) error { return put(task, 0) }, nil
+		return put, nil
 	case "txn-put":
 		return s.transaction(ctx, w, func(path string) etcd.Op { return etcd.OpPut(path, value) }), nil
 	case "txn-get":
-		return s.transaction(ctx, w, func(path string) etcd.Op { return etcd.OpGet(path) }), w.forEach(w.tasks, put)
+		return s.transaction(ctx, w, func(path string) etcd.Op { return etcd.OpGet(path) }), nil
 	case "list":
-		return func(int) error {
-			response, err := s.client.Get(ctx, w.prefix, etcd.WithPrefix(), etcd.WithKeysOnly())
-			if err != nil {
-				return err
-			}
-			return expect(len(response.Kvs), w.count, nil)
-		}, w.forEach(1, put)
+		return func(int) error { return s.list(ctx, w) }, nil
 	case "cache":
-		return func(int) error { return s.startCache(ctx, w) }, w.forEach(1, put)
+		return func(int) error { return s.startCache(ctx, w) }, nil
 	case "watch":
-		return s.watch(ctx, w, put), nil
+		return watchPuts(w, put, func() (watcher, error) { return s.watch(ctx, w.prefix), nil })
+	case "lookup":
+		manager, err := endpoints.NewManager(s.client, w.name(0, 0))
+		return func(int) error {
+			instances, err := manager.List(ctx)
+			return expect(len(instances), w.count, err)
+		}, err
 	}
 	return nil, w.unknown()
 }
 
-// lockAll takes a task's locks in order, because etcd has no recipe for a set.
-func lockAll(ctx context.Context, session *concurrency.Session, w workload, task int) error {
-	mutexes := make([]*concurrency.Mutex, w.count)
-	for index := range mutexes {
-		mutexes[index] = concurrency.NewMutex(session, w.name(task, index))
-		if err := mutexes[index].Lock(ctx); err != nil {
+// lockAll takes a caller's locks in order, because etcd has no recipe for a set.
+func lockAll(ctx context.Context, session *concurrency.Session, w workload, caller int) error {
+	mutexes := items(w, func(index int) *concurrency.Mutex { return concurrency.NewMutex(session, w.name(caller, index)) })
+	for _, mutex := range mutexes {
+		if err := mutex.Lock(ctx); err != nil {
 			return err
 		}
 	}
@@ -112,50 +153,26 @@ func lockAll(ctx context.Context, session *concurrency.Session, w workload, task
 	return nil
 }
 
-func (s etcdSystem) contend(ctx context.Context, w workload) (operation, error) {
-	sessions := make([]*concurrency.Session, w.tasks)
-	open := func(task, _ int) (err error) {
-		sessions[task], err = concurrency.NewSession(s.client)
+func (s etcdSystem) list(ctx context.Context, w workload) error {
+	response, err := s.client.Get(ctx, w.prefix, etcd.WithPrefix(), etcd.WithKeysOnly())
+	if err != nil {
 		return err
 	}
-	return func(task int) error { return lockAll(ctx, sessions[task], w, 0) }, w.forEach(w.tasks, open)
-}
-
-func (s etcdSystem) service(ctx context.Context, w workload) (operation, error) {
-	services := make([]endpoints.Manager, w.tasks)
-	for task := range services {
-		var err error
-		if services[task], err = endpoints.NewManager(s.client, w.name(task, 0)); err != nil {
-			return nil, err
-		}
+	paths := make([]string, len(response.Kvs))
+	for index, entry := range response.Kvs {
+		paths[index] = string(entry.Key)
 	}
-	key := func(task, index int) string { return w.name(task, 0) + "/" + strconv.Itoa(index) }
-	register := func(task, index int) error {
-		endpoint := endpoints.Endpoint{Addr: "10.0.0.7:8080"}
-		return services[task].AddEndpoint(ctx, key(task, index), endpoint, etcd.WithLease(s.session.Lease()))
-	}
-	if w.feature == "lookup" {
-		return func(int) error {
-			instances, err := services[0].List(ctx)
-			return expect(len(instances), w.count, err)
-		}, w.forEach(1, register)
-	}
-	return func(task int) error {
-		if err := register(task, 0); err != nil {
-			return err
-		}
-		return services[task].DeleteEndpoint(ctx, key(task, 0))
-	}, nil
+	return expect(len(paths), w.count, nil)
 }
 
 func (s etcdSystem) transaction(ctx context.Context, w workload, op func(path string) etcd.Op) operation {
-	return func(task int) error {
-		ops := make([]etcd.Op, w.count)
-		for index := range ops {
-			ops[index] = op(w.path(task, index))
+	return func(caller int) error {
+		ops := items(w, func(index int) etcd.Op { return op(w.path(caller, index)) })
+		response, err := s.client.Txn(ctx).Then(ops...).Commit()
+		if err != nil {
+			return err
 		}
-		_, err := s.client.Txn(ctx).Then(ops...).Commit()
-		return err
+		return expect(len(response.Responses), w.count, nil)
 	}
 }
 
@@ -175,22 +192,13 @@ func (s etcdSystem) startCache(ctx context.Context, w workload) error {
 	return expect(len(values), w.count, nil)
 }
 
-// watch returns a put that ends when all watchers have its value.
-func (s etcdSystem) watch(ctx context.Context, w workload, put func(task, index int) error) operation {
-	watchers := make([]etcd.WatchChan, w.count)
-	for index := range watchers {
-		watchers[index] = s.client.Watch(ctx, w.prefix, etcd.WithPrefix())
-	}
-	return func(task int) error {
-		if err := put(task, 0); err != nil {
-			return err
+func (s etcdSystem) watch(ctx context.Context, prefix string) watcher {
+	responses := s.client.Watch(ctx, prefix, etcd.WithPrefix())
+	return func() ([]byte, error) {
+		response := <-responses
+		if err := expect(len(response.Events), 1, response.Err()); err != nil {
+			return nil, err
 		}
-		for _, watcher := range watchers {
-			response := <-watcher
-			if err := expect(len(response.Events), 1, response.Err()); err != nil {
-				return err
-			}
-		}
-		return nil
+		return response.Events[0].Kv.Value, nil
 	}
 }

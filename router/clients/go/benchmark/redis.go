@@ -10,20 +10,20 @@ import (
 
 type redisSystem struct{ *redis.Client }
 
-func connectRedis(ctx context.Context, address string, tasks int) (system, error) {
-	client := redis.NewClient(&redis.Options{Addr: address, PoolSize: tasks})
+func connectRedis(ctx context.Context, address string, w workload) (system, error) {
+	client := redis.NewClient(&redis.Options{Addr: address, PoolSize: w.callers})
 	return redisSystem{client}, client.Ping(ctx).Err()
 }
 
-func (redisSystem) module() string { return "github.com/go-redsync/redsync/v4" }
+func (redisSystem) library() string { return module("github.com/go-redsync/redsync/v4") }
 
 func (s redisSystem) prepare(ctx context.Context, w workload) (operation, error) {
 	if w.feature != "lock" {
 		return nil, w.unknown()
 	}
 	locks := redsync.New(goredis.NewPool(s.Client))
-	return func(task int) error {
-		mutex := locks.NewMutex(w.name(task, 0))
+	return func(caller int) error {
+		mutex := locks.NewMutex(w.name(caller, 0))
 		if err := mutex.LockContext(ctx); err != nil {
 			return err
 		}

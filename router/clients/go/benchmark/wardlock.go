@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"strconv"
 
 	wardlock "example.invalid/wardlock/router/clients/go"
@@ -9,28 +10,58 @@ import (
 
 type wardlockSystem struct{ *wardlock.Client }
 
-func connectWardlock(ctx context.Context, address string) (system, error) {
+func connectWardlock(ctx context.Context, address string, _ workload) (system, error) {
+	return dialWardlock(ctx, address)
+}
+
+func dialWardlock(ctx context.Context, address string) (wardlockSystem, error) {
 	client, err := wardlock.Dial(ctx, "http://"+address)
 	return wardlockSystem{client}, err
 }
 
-func (wardlockSystem) module() string { return "example.invalid/wardlock/router/clients/go" }
+func (wardlockSystem) library() string { return module("example.invalid/wardlock/router/clients/go") }
+
+func (s wardlockSystem) put(ctx context.Context, path string, value []byte) error {
+	_, err := s.Put(ctx, path, value)
+	return err
+}
+
+func (s wardlockSystem) has(ctx context.Context, path string) (bool, error) {
+	_, err := s.Get(ctx, path)
+	if errors.Is(err, wardlock.ErrNoValue) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func (s wardlockSystem) register(ctx context.Context, service string, index int) error {
+	_, err := s.Register(ctx, instance(service, index))
+	return err
+}
+
+func instance(service string, index int) wardlock.Instance {
+	return wardlock.Instance{Service: service, ID: strconv.Itoa(index), Address: instanceHost, Port: instancePort}
+}
 
 func (s wardlockSystem) prepare(ctx context.Context, w workload) (operation, error) {
-	put := func(task, index int) error {
-		_, err := s.Put(ctx, w.path(task, index), w.value)
-		return err
-	}
+	put := func(caller int) error { return s.put(ctx, w.path(caller, 0), w.value) }
 	switch w.feature {
 	case "lock":
-		return func(task int) error { return s.lock(ctx, w.name(task, 0)) }, nil
+		return func(caller int) error { return s.lock(ctx, w.name(caller, 0)) }, nil
 	case "contend":
 		return func(int) error { return s.lock(ctx, w.name(0, 0)) }, nil
 	case "lock-set":
-		return func(task int) error { return s.lockSet(ctx, w, task) }, nil
+		return func(caller int) error {
+			member := func(index int) wardlock.Member { return wardlock.Member{Name: w.name(caller, index)} }
+			set, err := s.LockAll(ctx, items(w, member))
+			if err != nil {
+				return err
+			}
+			return set.Unlock()
+		}, nil
 	case "campaign":
-		return func(task int) error {
-			leadership, err := s.Campaign(ctx, w.name(task, 0), "candidate")
+		return func(caller int) error {
+			leadership, err := s.Campaign(ctx, w.name(caller, 0), "candidate")
 			if err != nil {
 				return err
 			}
@@ -45,29 +76,29 @@ func (s wardlockSystem) prepare(ctx context.Context, w workload) (operation, err
 			return session.Close()
 		}, nil
 	case "register":
-		return func(task int) error {
-			registration, err := s.Register(ctx, w.instance(task, 0))
+		return func(caller int) error {
+			registration, err := s.Register(ctx, instance(w.name(caller, 0), 0))
 			if err != nil {
 				return err
 			}
 			return registration.Deregister()
 		}, nil
 	case "get":
-		return func(task int) error {
-			value, err := s.Get(ctx, w.path(task, 0))
+		return func(caller int) error {
+			value, err := s.Get(ctx, w.path(caller, 0))
 			return expect(len(value.Data), len(w.value), err)
-		}, w.forEach(w.tasks, put)
+		}, nil
 	case "put":
-		return func(task int) error { return put(task, 0) }, nil
+		return put, nil
 	case "txn-put":
 		return s.transaction(ctx, w, func(path string) wardlock.Op { return wardlock.OpPut(path, w.value) }), nil
 	case "txn-get":
-		return s.transaction(ctx, w, wardlock.OpGet), w.forEach(w.tasks, put)
+		return s.transaction(ctx, w, wardlock.OpGet), nil
 	case "list":
 		return func(int) error {
 			paths, err := s.Paths(ctx, w.prefix)
 			return expect(len(paths), w.count, err)
-		}, w.forEach(1, put)
+		}, nil
 	case "cache":
 		return func(int) error {
 			cache, err := s.CacheValues(ctx, w.prefix)
@@ -77,18 +108,14 @@ func (s wardlockSystem) prepare(ctx context.Context, w workload) (operation, err
 			defer cache.Close()
 			value, _ := cache.Get(w.path(0, w.count-1))
 			return expect(len(value.Data), len(w.value), nil)
-		}, w.forEach(1, put)
+		}, nil
 	case "watch":
-		return s.watch(ctx, w, put)
+		return watchPuts(w, put, func() (watcher, error) { return s.watch(ctx, w.prefix) })
 	case "lookup":
-		register := func(task, index int) error {
-			_, err := s.Register(ctx, w.instance(task, index))
-			return err
-		}
 		return func(int) error {
 			instances, err := s.Instances(ctx, w.name(0, 0))
 			return expect(len(instances), w.count, err)
-		}, w.forEach(1, register)
+		}, nil
 	}
 	return nil, w.unknown()
 }
@@ -101,50 +128,18 @@ func (s wardlockSystem) lock(ctx context.Context, name string) error {
 	return lock.Unlock()
 }
 
-func (s wardlockSystem) lockSet(ctx context.Context, w workload, task int) error {
-	members := make([]wardlock.Member, w.count)
-	for index := range members {
-		members[index].Name = w.name(task, index)
-	}
-	set, err := s.LockAll(ctx, members)
-	if err != nil {
-		return err
-	}
-	return set.Unlock()
-}
-
 func (s wardlockSystem) transaction(ctx context.Context, w workload, op func(path string) wardlock.Op) operation {
-	return func(task int) error {
-		var txn wardlock.Txn
-		for index := range w.count {
-			txn.Then = append(txn.Then, op(w.path(task, index)))
-		}
-		_, err := s.Commit(ctx, txn)
-		return err
+	return func(caller int) error {
+		ops := items(w, func(index int) wardlock.Op { return op(w.path(caller, index)) })
+		result, err := s.Commit(ctx, wardlock.Txn{Then: ops})
+		return expect(len(result.Values), w.count, err)
 	}
 }
 
-// watch returns a put that ends when all watchers have its value.
-func (s wardlockSystem) watch(ctx context.Context, w workload, put func(task, index int) error) (operation, error) {
-	watchers := make([]*wardlock.Watcher, w.count)
-	open := func(_, index int) (err error) {
-		watchers[index], err = s.Watch(ctx, wardlock.Query{Kind: wardlock.KindConfig, Prefixes: []string{w.prefix}})
-		return err
-	}
-	return func(task int) error {
-		if err := put(task, 0); err != nil {
-			return err
-		}
-		for _, watcher := range watchers {
-			event, err := watcher.Next(ctx)
-			if err := expect(len(event.Value.Data), len(w.value), err); err != nil {
-				return err
-			}
-		}
-		return nil
-	}, w.forEach(1, open)
-}
-
-func (w workload) instance(task, index int) wardlock.Instance {
-	return wardlock.Instance{Service: w.name(task, 0), ID: strconv.Itoa(index), Address: "10.0.0.7", Port: 8080}
+func (s wardlockSystem) watch(ctx context.Context, prefix string) (watcher, error) {
+	events, err := s.Watch(ctx, wardlock.Query{Kind: wardlock.KindConfig, Prefixes: []string{prefix}})
+	return func() ([]byte, error) {
+		event, err := events.Next(ctx)
+		return event.Value.Data, err
+	}, err
 }

@@ -56,7 +56,17 @@ pub(crate) async fn probe(server: SocketAddr, path: &str) -> Result<()> {
 
 /// Returns the text at a path outside the API.
 pub(crate) async fn page(server: SocketAddr, path: &str) -> Result<String> {
-    let (status, body) = send(server, Request::get(path).body(Bytes::new())?).await?;
+    fetch(server, Request::get(path).body(Bytes::new())?).await
+}
+
+/// Sends a document to a path outside the API, and returns that of the response.
+pub(crate) async fn post(server: SocketAddr, path: &str, document: &Value) -> Result<Value> {
+    Ok(serde_json::from_str(&fetch(server, Request::post(path).body(document.to_string().into())?).await?)?)
+}
+
+async fn fetch(server: SocketAddr, request: Request<Bytes>) -> Result<String> {
+    let path = request.uri().clone();
+    let (status, body) = send(server, request).await?;
     let body = String::from_utf8_lossy(&body);
     ensure!(status == 200, "{server}{path}: {status} {body}");
     Ok(body.into_owned())

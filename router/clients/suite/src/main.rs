@@ -12,6 +12,7 @@ mod cluster;
 mod deployment;
 mod driver;
 mod failure;
+mod features;
 mod mistakes;
 mod outcome;
 mod process;
@@ -19,7 +20,6 @@ mod process;
 #[expect(unreachable_pub, reason = "the file belongs to a library")]
 mod provider;
 mod proxy;
-mod rates;
 mod run;
 mod scenario;
 mod script;
@@ -58,10 +58,8 @@ enum Command {
     Tick(Selected<tick::Options>),
     /// Run a fleet behind HAProxy and NAT through restarts and faults. Needs root
     Deployment(Selected<deployment::Options>),
-    /// Compare the rate and the CPU time of each language's clients for Wardlock, etcd and Redis
-    Rates(Selected<rates::Options>),
-    /// Compare the rate of each feature with etcd's, through the Go clients
-    Features(Selected<rates::features::Options>),
+    /// Compare the rate of each feature with etcd's, through each client, HTTP, the CLI and the other fronts
+    Features(features::Options),
 }
 
 #[derive(Args)]
@@ -99,8 +97,7 @@ async fn execute(Cli { binary, command }: Cli) -> Result<()> {
         Command::Work(it) => work::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Tick(it) => tick::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Deployment(it) => deployment::run(&binary, &Client::select(&it.clients)?, &it.options).await,
-        Command::Features(it) => rates::features::run(&binary, &Client::select(&it.clients)?, &it.options).await,
-        Command::Rates(it) => rates::run(&binary, &Client::select(&it.clients)?, &it.options).await,
+        Command::Features(options) => features::run(&binary, &options).await,
     }
 }
 

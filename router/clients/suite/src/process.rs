@@ -3,6 +3,7 @@
 use std::{
     ffi::OsStr,
     net::{Ipv4Addr, SocketAddr, TcpListener},
+    path::Path,
     process::Stdio,
     time::Duration,
 };
@@ -61,8 +62,7 @@ pub(crate) async fn output(command: &mut Command) -> Result<String> {
     let (stdout, stderr) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
     // With pipes, a daemon that a build tool leaves behind would keep the output open.
     let status = Process::spawn(command.stdout(stdout.reopen()?).stderr(stderr.reopen()?))?.child.wait().await?;
-    let read = |file| std::fs::read(file).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    let (stdout, stderr) = (read(&stdout)?, read(&stderr)?);
+    let (stdout, stderr) = (log_text(stdout.path()), log_text(stderr.path()));
     let words: Vec<_> = command.as_std().get_args().skip_while(|word| *word != "--").skip(1).collect();
     ensure!(status.success(), "`{}` failed ({status}):\n{stdout}{stderr}", words.join(" ".as_ref()).display());
     Ok(stdout)
@@ -70,7 +70,19 @@ pub(crate) async fn output(command: &mut Command) -> Result<String> {
 
 /// Returns an address on loopback that was free a moment ago, for a server that cannot report its port.
 pub(crate) fn free_address() -> Result<SocketAddr> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
+    free_addresses().map(|[address]| address)
+}
+
+/// Returns several [free addresses](free_address), all different.
+pub(crate) fn free_addresses<const N: usize>() -> Result<[SocketAddr; N]> {
+    let listeners = (0..N).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
+    let addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    Ok(addresses.as_slice().try_into()?)
+}
+
+/// Returns what a process has written to a file.
+pub(crate) fn log_text(log: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned()
 }
 
 /// Repeats `attempt` until it succeeds. After `timeout` it returns the last error, also if an attempt is still running.
