@@ -2,6 +2,8 @@ package io.wardlock;
 
 import com.google.gson.JsonObject;
 import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 
@@ -20,7 +22,7 @@ final class Call {
         /** Returns the silence after which the gateway is considered dead. */
         Duration maxSilence(boolean hasAnswer);
 
-        void onAnswer(JsonObject body);
+        void onAnswer(Answer answer);
 
         /** The next attempt has another credential. */
         void onCredentialRefused();
@@ -55,6 +57,8 @@ final class Call {
     boolean outlivesClose;
     /** The idempotency key, or null. */
     String key;
+    /** The bytes that follow its JSON, or null if its answers have their values in the JSON, too. */
+    List<byte[]> attached;
     Outbox.Lane lane = Outbox.Lane.SHORT;
     /** What must end before its first attempt, or null. */
     CompletableFuture<?> after;
@@ -81,6 +85,8 @@ final class Call {
     /** Whether an earlier attempt may have changed something. */
     boolean inDoubt;
     WardlockException lastError;
+    /** The {@linkplain Answer#values values} that belong to its result. */
+    List<Optional<Value>> values;
 
     Call(String method, String path, JsonObject body, Duration timeout) {
         this(method, path, body, Moment.in(timeout));
@@ -97,6 +103,12 @@ final class Call {
     /** Adds an idempotency key. */
     Call keyed() {
         key = UUID.randomUUID().toString();
+        return this;
+    }
+
+    /** Sends these bytes, which may be none, and asks for attached values in return. */
+    Call attaching(List<byte[]> pieces) {
+        attached = pieces;
         return this;
     }
 
@@ -117,7 +129,7 @@ final class Call {
     }
 
     /** Hands on one of several answers. It is service, so earlier failures belong to another outage. */
-    void receive(JsonObject answer) {
+    void receive(Answer answer) {
         hasAnswer = true;
         giveUpAt = null;
         lastError = null;
@@ -177,6 +189,10 @@ final class Call {
         reprieved = false;
         hasAnswer = false;
         var target = receiver == null ? path : receiver.onAttempt();
-        return Json.text(Json.object("id", id, "method", method, "path", target, "body", body, "key", key));
+        var item = Json.object("id", id, "method", method, "path", target, "body", body, "key", key);
+        if (attached != null) {
+            item.addProperty("attached", Message.lengthOf(attached));
+        }
+        return Json.text(item);
     }
 }

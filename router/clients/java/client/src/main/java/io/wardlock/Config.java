@@ -18,10 +18,6 @@ public final class Config {
      * @param version the version of the path, which is at least 1
      */
     public record Entry(String path, Value value, long version) {
-        static Entry of(JsonObject document) {
-            return new Entry(Json.string(document, "path"), Value.read(document), Json.number(document, "version"));
-        }
-
         /** Returns the value as text. */
         public String text() {
             return value.text();
@@ -47,21 +43,22 @@ public final class Config {
 
     /** Returns the value of a path, if it has one. */
     public Optional<Entry> get(String path) {
-        return client.find(url(path) + "?exact=true", "no-such-path").map(Entry::of);
+        var call = new Call("GET", url(path), null, client.timeout()).attaching(List.of());
+        return find(call).map(found -> new Entry(
+                Json.string(found, "path"), call.values.getFirst().orElseThrow(), Json.number(found, "version")));
     }
 
     /** Returns all values under a prefix, in one state. */
     public Snapshot snapshot(String prefix) {
-        var state = readPrefix(prefix, "exact=true");
+        var state = readPrefix(prefix, "");
         var entries = new TreeMap<String, Entry>();
-        state.items("configs").stream().map(Entry::of).forEach(entry -> entries.put(entry.path(), entry));
+        state.parts().forEach(part -> Update.entries(part).forEach(entry -> entries.put(entry.path(), entry)));
         return new Snapshot(Collections.unmodifiableNavigableMap(entries), state.token());
     }
 
     /** Returns the paths under a prefix that have a value, in order and in one state. */
     public List<String> paths(String prefix) {
-        var listed = readPrefix(prefix, "values=false").items("configs");
-        return listed.stream().map(entry -> Json.string(entry, "path")).toList();
+        return readPrefix(prefix, "&values=false").paths();
     }
 
     /** Sets a path to {@linkplain Value#of(String) text}, which keeps its type, and returns its new version. */
@@ -71,7 +68,7 @@ public final class Config {
 
     /** Sets a path, and returns its new version. */
     public long put(String path, Value value) {
-        return Json.number(client.change("PUT", url(path), value.toPut()), "version");
+        return store(path, value, null);
     }
 
     /**
@@ -81,8 +78,7 @@ public final class Config {
      * @throws WardlockException with the code {@code version-mismatch} and the field {@code currentVersion} otherwise
      */
     public long put(String path, Value value, long expectedVersion) {
-        var body = Json.with(value.toPut(), "expectedVersion", expectedVersion);
-        return Json.number(client.change("PUT", url(path), body), "version");
+        return store(path, value, expectedVersion);
     }
 
     /** Deletes the value of a path, and returns whether it had one. */
@@ -101,27 +97,38 @@ public final class Config {
 
     /** Opens a cache of the values under a prefix, by their paths. */
     public Cache<Entry> cache(String prefix) {
-        return Cache.open(client, new ValueFollower(feed(prefix, "exact=true&follow=true"), snapshotTimeout), prefix);
+        return Cache.open(client, new ValueFollower(feed(prefix, "&follow=true"), snapshotTimeout), prefix);
     }
 
-    private Feed.Update readPrefix(String prefix, String options) {
+    private Update readPrefix(String prefix, String options) {
         try (var feed = feed(prefix, options)) {
             return feed.first(snapshotTimeout);
         }
     }
 
     private Feed feed(String prefix, String options) {
-        var path = "/config:snapshot?prefix=" + Json.escape(prefix) + "&" + options;
+        var path = "/config:snapshot?prefix=" + Json.escape(prefix) + options;
         return new Feed(client, Feed.Shape.VALUES, path, null);
     }
 
+    private long store(String path, Value value, Long expectedVersion) {
+        var attached = new Attached();
+        var body = Json.with(value.toPut(attached), "expectedVersion", expectedVersion);
+        var call = new Call("PUT", url(path), body, client.timeout()).keyed().attaching(attached.pieces());
+        return Json.number(Futures.await(client.send(call)), "version");
+    }
+
     private boolean remove(String url) {
+        return find(new Call("DELETE", url, null, client.timeout()).keyed()).isPresent();
+    }
+
+    /** Makes a call, and returns nothing if its path has no value. */
+    private Optional<JsonObject> find(Call call) {
         try {
-            client.change("DELETE", url, null);
-            return true;
+            return Optional.of(Futures.await(client.send(call)));
         } catch (WardlockException e) {
             if (e.is("no-such-path")) {
-                return false;
+                return Optional.empty();
             }
             throw e;
         }

@@ -30,9 +30,11 @@ public final class Event {
     }
 
     private final JsonObject document;
+    private final Optional<Value> value;
 
-    Event(JsonObject document) {
+    Event(JsonObject document, Optional<Value> value) {
         this.document = document;
+        this.value = value;
     }
 
     /** Returns what has happened. */
@@ -66,7 +68,7 @@ public final class Event {
 
     /** Returns the new value of a path. It is absent for other events, and if that version is no longer stored. */
     public Optional<Value> value() {
-        return Json.string(document, "value") != null ? Optional.of(Value.read(document)) : Optional.empty();
+        return value;
     }
 
     /**
@@ -74,7 +76,8 @@ public final class Event {
      * {@code instanceId}. A list or an object is returned as JSON.
      */
     public Optional<String> field(String name) {
-        return Json.field(document, name);
+        boolean isAttached = value.isPresent() && (name.equals("value") || name.equals("encoding"));
+        return Json.field(isAttached ? value.get().toExactJson() : document, name);
     }
 
     JsonObject document() {

@@ -12,7 +12,7 @@ final class EventFollower<T> implements Follower<T> {
     private volatile boolean closed;
     private boolean inSync;
     /** The pages whose reads have failed, or null. */
-    private List<Feed.Update> unapplied;
+    private List<Update> unapplied;
 
     EventFollower(Wardlock client, Source<T> source, String prefix) {
         this.client = client;
@@ -26,7 +26,7 @@ final class EventFollower<T> implements Follower<T> {
         var listing = source.listing();
         var list = Futures.await(Pages.readAll(client, listing.query() + prefix, listing.items()));
         var entries = source.load(Json.list(list, listing.items(), item -> item));
-        var path = "/watch?" + prefix + "kind=" + Json.name(listing.kind()) + "&exact=true&confirm=true";
+        var path = "/watch?" + prefix + "kind=" + Json.name(listing.kind()) + "&confirm=true";
         feed = new Feed(client, Feed.Shape.CONFIRMED_EVENTS, path, Json.string(list, "token"));
         if (closed) {
             feed.close();
@@ -64,8 +64,8 @@ final class EventFollower<T> implements Follower<T> {
         if (unapplied == null) {
             unapplied = feed.nextBatch();
         }
-        var events = unapplied.stream().flatMap(page -> page.items("events").stream()).map(Event::new).toList();
-        var completeAt = unapplied.stream().map(Feed.Update::completeAt).filter(Objects::nonNull)
+        var events = unapplied.stream().flatMap(page -> page.events().stream()).toList();
+        var completeAt = unapplied.stream().map(Update::completeAt).filter(Objects::nonNull)
                 .reduce((earlier, later) -> later);
         var change = new Change<>(source.update(events), false, completeAt.orElse(null));
         unapplied = null;

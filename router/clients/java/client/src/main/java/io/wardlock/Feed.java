@@ -34,22 +34,6 @@ final class Feed implements AutoCloseable {
         static final Shape VALUES = new Shape("token", Duration.ofSeconds(65), Duration.ofSeconds(25), true);
     }
 
-    /**
-     * The answers up to and including one with a token.
-     *
-     * @param completeAt a time up to which no change is missing, or null if the gateway does not say
-     */
-    record Update(List<JsonObject> parts, String token, Moment completeAt) {
-        JsonObject last() {
-            return parts.getLast();
-        }
-
-        /** Returns the items of a list in all parts. */
-        List<JsonObject> items(String field) {
-            return parts.stream().flatMap(part -> Json.list(part, field, item -> item).stream()).toList();
-        }
-    }
-
     private record Kept(Update update, long bytes) {
     }
 
@@ -173,7 +157,7 @@ final class Feed implements AutoCloseable {
         if (closed) {
             throw WardlockException.closed();
         }
-        var opened = new Call("GET", path, null, timeout).in(Outbox.Lane.URGENT);
+        var opened = new Call("GET", path, null, timeout).attaching(List.of()).in(Outbox.Lane.URGENT);
         opened.receiver = new Collector(opened);
         client.send(opened);
         call = opened;
@@ -197,7 +181,7 @@ final class Feed implements AutoCloseable {
     /** Puts the answers of one call together. It belongs to the loop. */
     private final class Collector implements Call.Receiver {
         private final Call own;
-        private final List<JsonObject> parts = new ArrayList<>();
+        private final List<Answer> parts = new ArrayList<>();
 
         Collector(Call own) {
             this.own = own;
@@ -217,12 +201,13 @@ final class Feed implements AutoCloseable {
         }
 
         @Override
-        public void onAnswer(JsonObject body) {
+        public void onAnswer(Answer answer) {
+            var body = answer.body();
             synchronized (Feed.this) {
                 if (keptBytes > MAX_KEPT_BYTES) {
                     own.result.complete(null);
                 } else if (!own.result.isDone()) {
-                    parts.add(body);
+                    parts.add(answer);
                     Optional.ofNullable(Json.string(body, shape.tokenField()))
                             .ifPresent(token -> keep(new Update(List.copyOf(parts), token, completeAt(body))));
                 }
@@ -236,7 +221,7 @@ final class Feed implements AutoCloseable {
 
         private void keep(Update update) {
             parts.clear();
-            long bytes = update.parts().stream().mapToLong(Json::weight).sum();
+            long bytes = update.parts().stream().mapToLong(Answer::weight).sum();
             kept.add(new Kept(update, bytes));
             keptBytes += bytes;
             since = update.token();

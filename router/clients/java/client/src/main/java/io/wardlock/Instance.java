@@ -1,6 +1,5 @@
 package io.wardlock;
 
-import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import java.util.List;
 import java.util.Map;
@@ -53,14 +52,15 @@ public record Instance(String id, String address, int port, Health health, int w
         return new Instance(id, address, port, newHealth, weight, tags, metadata);
     }
 
+    /** Reads an instance. In the brief form, a field that has its default is absent. */
     static Instance of(JsonObject instance) {
         return new Instance(
                 Json.string(instance, "instanceId"),
                 Json.string(instance, "address"),
                 instance.get("port").getAsInt(),
-                Json.constant(instance, "health", Health.class),
-                instance.get("weight").getAsInt(),
-                Json.items(instance, "tags").map(JsonElement::getAsString).toList(),
+                instance.has("health") ? Json.constant(instance, "health", Health.class) : Health.PASSING,
+                instance.has("weight") ? instance.get("weight").getAsInt() : 1,
+                Json.strings(instance, "tags"),
                 Json.metadata(instance));
     }
 

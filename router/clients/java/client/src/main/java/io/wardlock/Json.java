@@ -19,7 +19,9 @@ import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Locale;
@@ -27,9 +29,8 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.function.Function;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
-import java.util.stream.Stream;
-import java.util.stream.StreamSupport;
 
 /**
  * Writes and reads the documents of the API. No Gson type is public, and nothing uses reflection. A framework may
@@ -39,6 +40,8 @@ final class Json {
     private static final String VALUE_FIELD = "\"value\":";
     /** The only field of an object that stands for a value that is not parsed. No other document has this name. */
     private static final String UNPARSED = UUID.randomUUID().toString();
+    /** The offset and the length of an attached value. */
+    private static final Pattern PLACE = Pattern.compile("\\[\\d{1,9},\\d{1,9}]");
     private static final int NODE_BYTES = 64;
 
     private Json() {
@@ -85,7 +88,7 @@ final class Json {
     /** Parses a document of the gateway, or throws an {@link IllegalArgumentException}. */
     static JsonElement parse(String text) {
         try {
-            return JsonParser.parseString(text.contains(VALUE_FIELD) ? quoteValues(text) : text);
+            return JsonParser.parseString(quoteValues(text));
         } catch (JsonParseException | IndexOutOfBoundsException e) {
             throw new IllegalArgumentException("invalid JSON", e);
         }
@@ -96,17 +99,21 @@ final class Json {
      * in that form. Gson fails on deep nesting and on some long numbers, which would make a whole message unreadable.
      */
     private static String quoteValues(String text) {
-        var out = new StringBuilder(text.length());
+        var out = new StringBuilder();
+        var place = PLACE.matcher(text);
         int copied = 0;
-        for (int at = text.indexOf(VALUE_FIELD); at >= 0; at = text.indexOf(VALUE_FIELD, copied)) {
-            int start = at + VALUE_FIELD.length();
-            while (text.charAt(start) <= ' ') {
-                start++;
+        int end = 0;
+        for (int at = text.indexOf(VALUE_FIELD); at >= 0; at = text.indexOf(VALUE_FIELD, end)) {
+            end = at + VALUE_FIELD.length();
+            while (text.charAt(end) <= ' ') {
+                end++;
             }
-            out.append(text, copied, start);
-            copied = "\"tfn".indexOf(text.charAt(start)) >= 0 ? start : quoteValue(text, start, out);
+            if ("\"tfn".indexOf(text.charAt(end)) < 0 && !place.region(end, text.length()).lookingAt()) {
+                end = quoteValue(text, end, out.append(text, copied, end));
+                copied = end;
+            }
         }
-        return out.append(text, copied, text.length()).toString();
+        return copied == 0 ? text : out.append(text, copied, text.length()).toString();
     }
 
     /** Appends the stand-in for the value at {@code start}, without its white space, and returns the value's end. */
@@ -214,9 +221,13 @@ final class Json {
     static long weight(JsonElement document) {
         long weight = NODE_BYTES;
         if (document instanceof JsonObject object) {
-            weight += object.entrySet().stream().mapToLong(field -> weight(field.getValue())).sum();
+            for (var field : object.entrySet()) {
+                weight += weight(field.getValue());
+            }
         } else if (document instanceof JsonArray array) {
-            weight += StreamSupport.stream(array.spliterator(), false).mapToLong(Json::weight).sum();
+            for (var item : array) {
+                weight += weight(item);
+            }
         } else if (document instanceof JsonPrimitive value) {
             weight += value.getAsString().length();
         }
@@ -239,17 +250,27 @@ final class Json {
     }
 
     static <T> List<T> list(JsonObject object, String name, Function<JsonObject, T> reader) {
-        return items(object, name).map(item -> reader.apply(item.getAsJsonObject())).toList();
+        return items(object, name, item -> reader.apply(item.getAsJsonObject()));
     }
 
-    static Stream<JsonElement> items(JsonObject object, String name) {
-        return object.get(name) instanceof JsonArray array
-                ? StreamSupport.stream(array.spliterator(), false)
-                : Stream.empty();
+    static List<String> strings(JsonObject object, String name) {
+        return items(object, name, JsonElement::getAsString);
+    }
+
+    private static <T> List<T> items(JsonObject object, String name, Function<JsonElement, T> reader) {
+        if (!(object.get(name) instanceof JsonArray array)) {
+            return List.of();
+        }
+        var items = new ArrayList<T>(array.size());
+        array.forEach(item -> items.add(reader.apply(item)));
+        return Collections.unmodifiableList(items);
     }
 
     static Map<String, String> metadata(JsonObject object) {
-        return object.getAsJsonObject("metadata").entrySet().stream()
+        if (!(object.get("metadata") instanceof JsonObject metadata)) {
+            return Map.of();
+        }
+        return metadata.entrySet().stream()
                 .collect(Collectors.toUnmodifiableMap(Map.Entry::getKey, entry -> entry.getValue().getAsString()));
     }
 

@@ -8,17 +8,24 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
+import java.util.concurrent.LinkedTransferQueue;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TransferQueue;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
 
 /**
- * The thread that owns a client's state: its connection, its open calls and its sessions. It never blocks, and never
- * runs the application's code, which includes its log.
+ * Owns a client's state: its connection, its open calls and its sessions. Its tasks run one at a time. They never
+ * block, and never run the application's code, which includes its log.
+ *
+ * <p>The client's own threads take turns at it, because waking another thread costs more than most tasks do. The reader
+ * of the connection handles its answers, and the writer, if it is idle, runs the tasks that make its next message. A
+ * thread that never blocks runs all others, and the alarms.
  *
  * <p>The executors are never shut down, because their threads end when they are idle. A call on a closed client
  * therefore takes the usual path, and fails there.
@@ -38,9 +45,12 @@ final class Loop implements Executor {
     private final ScheduledThreadPoolExecutor executor =
             workers.adopt("wardlock-loop", new ScheduledThreadPoolExecutor(1));
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
+    private final Queue<Runnable> firstTasks = new ConcurrentLinkedQueue<>();
+    /** It is fair, so that answers and alarms get their turn between two batches. */
+    private final ReentrantLock turn = new ReentrantLock(true);
     private final AtomicBoolean batchQueued = new AtomicBoolean();
     private final TreeSet<Alarm> alarms = new TreeSet<>();
-    private volatile Thread thread;
+    private volatile TransferQueue<Runnable> preferred = new LinkedTransferQueue<>();
     private Future<?> timer;
     private long timerNanos;
     private long alarmsSet;
@@ -59,7 +69,26 @@ final class Loop implements Executor {
 
     /** Runs a task ahead of the backlog of {@link #execute}. */
     void executeFirst(Runnable task) {
-        executor.execute(() -> run(task));
+        firstTasks.add(task);
+        if (!turn.isHeldByCurrentThread()) {
+            queueBatch();
+        }
+    }
+
+    /** Runs a task on the current thread, which must be one of the client's, and then those that come first. */
+    void takeTurn(Runnable task) {
+        turn.lock();
+        try {
+            run(task);
+            runFirstTasks();
+        } finally {
+            turn.unlock();
+        }
+    }
+
+    /** Hands each batch of tasks to the thread that takes from this queue, if that is waiting. */
+    void prefer(TransferQueue<Runnable> jobs) {
+        preferred = jobs;
     }
 
     /** Returns the threads for callbacks of the application, and for all else that may block. */
@@ -71,7 +100,7 @@ final class Loop implements Executor {
     <T> void whenDone(CompletableFuture<T> future, BiConsumer<T, WardlockException> handler) {
         future.handle((value, error) -> {
             Runnable task = () -> handler.accept(value, error == null ? null : WardlockException.from(error));
-            if (Thread.currentThread() == thread) {
+            if (turn.isHeldByCurrentThread()) {
                 run(task);
             } else {
                 execute(task);
@@ -98,16 +127,12 @@ final class Loop implements Executor {
     /** Drops all alarms, and lets all threads end as soon as they are idle. */
     void close() {
         alarms.clear();
-        if (timer != null) {
-            timer.cancel(false);
-            timer = null;
-        }
+        cancelTimer();
         workers.close();
     }
 
     /** Runs a task of the loop in place, and keeps its failure from all others. */
     void run(Runnable task) {
-        thread = Thread.currentThread();
         try {
             task.run();
         } catch (RuntimeException | Error e) {
@@ -116,32 +141,51 @@ final class Loop implements Executor {
     }
 
     private void queueBatch() {
-        if (!tasks.isEmpty() && batchQueued.compareAndSet(false, true)) {
-            executor.execute(() -> {
-                for (int i = 0; i < MAX_BATCH_TASKS && !tasks.isEmpty(); i++) {
-                    run(tasks.remove());
-                }
-                batchQueued.set(false);
-                queueBatch();
-            });
+        if (!(tasks.isEmpty() && firstTasks.isEmpty()) && batchQueued.compareAndSet(false, true)) {
+            Runnable batch = this::runBatch;
+            if (!preferred.tryTransfer(batch)) {
+                executor.execute(batch);
+            }
+        }
+    }
+
+    private void runBatch() {
+        takeTurn(() -> {
+            runFirstTasks();
+            for (int i = 0; i < MAX_BATCH_TASKS && !tasks.isEmpty(); i++) {
+                run(tasks.remove());
+            }
+        });
+        batchQueued.set(false);
+        queueBatch();
+    }
+
+    private void runFirstTasks() {
+        for (var task = firstTasks.poll(); task != null; task = firstTasks.poll()) {
+            run(task);
         }
     }
 
     private void tickWithin(long nanos) {
         long sleep = Math.clamp(nanos, MIN_SLEEP_NANOS, MAX_SLEEP_NANOS);
         long at = System.nanoTime() + sleep;
-        if (timer != null) {
-            if (timerNanos - at <= 0) {
-                return;
-            }
-            timer.cancel(false);
+        if (timer == null || at - timerNanos < 0) {
+            cancelTimer();
+            timerNanos = at;
+            timer = executor.schedule(() -> takeTurn(this::tick), sleep, TimeUnit.NANOSECONDS);
         }
-        timerNanos = at;
-        timer = executor.schedule(this::tick, sleep, TimeUnit.NANOSECONDS);
+    }
+
+    private void cancelTimer() {
+        if (timer != null) {
+            timer.cancel(false);
+            timer = null;
+        }
     }
 
     private void tick() {
-        timer = null;
+        // Another timer may have been set while this one was waiting for its turn.
+        cancelTimer();
         boolean drifted = Math.abs(clockOffset() - clockOffset) > MAX_DRIFT_MILLIS;
         if (drifted) {
             clockOffset = clockOffset();

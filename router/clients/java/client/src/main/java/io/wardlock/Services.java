@@ -37,6 +37,6 @@ public final class Services {
     }
 
     CompletableFuture<JsonObject> read(String service) {
-        return Pages.readAll(client, "/services/" + Json.escape(service) + "?", "instances");
+        return Pages.readAll(client, "/services/" + Json.escape(service) + "?brief=true&", "instances");
     }
 }

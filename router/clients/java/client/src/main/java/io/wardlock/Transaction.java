@@ -33,6 +33,7 @@ public final class Transaction {
     private final List<JsonObject> comparisons = new ArrayList<>();
     private final List<JsonObject> success = new ArrayList<>();
     private final List<JsonObject> failure = new ArrayList<>();
+    private final Attached attached = new Attached();
     private List<JsonObject> branch = success;
 
     Transaction(Wardlock client) {
@@ -51,7 +52,7 @@ public final class Transaction {
 
     /** Requires that a path has exactly the bytes of this value. */
     public Transaction ifValue(String path, Value value) {
-        return compare(path, value.toJson());
+        return compare(path, value.toComparison(attached));
     }
 
     /**
@@ -76,7 +77,7 @@ public final class Transaction {
 
     /** Sets a path. */
     public Transaction put(String path, Value value) {
-        return add("put", path, value.toPut());
+        return add("put", path, value.toPut(attached));
     }
 
     /** Deletes the value of a path. */
@@ -92,20 +93,22 @@ public final class Transaction {
 
     /** Runs the transaction. A comparison that does not hold is no error: see {@link Result#succeeded()}. */
     public Result commit() {
-        var body = Json.object("compare", comparisons, "success", success, "failure", failure, "exact", true);
-        var response = client.change("POST", "/txn", body);
+        var body = Json.object("compare", comparisons, "success", success, "failure", failure);
+        var call = new Call("POST", "/txn", body, client.timeout()).keyed().attaching(attached.pieces());
+        var response = Futures.await(client.send(call));
+        var values = call.values.iterator();
         var ran = Json.string(response, "branch");
         var entries = new HashMap<String, Config.Entry>();
         var versions = new HashMap<String, Long>();
         for (var result : Json.list(response, "results", document -> document)) {
             var path = Json.string(result, "path");
-            versions.put(path, Json.number(result, "version"));
+            long version = Json.number(result, "version");
+            versions.put(path, version);
             if (Json.flag(result, "forgotten")) {
                 throw WardlockException.of("request-too-old", "the transaction ran its " + ran
                         + " branch, but the value that it read from \"" + path + "\" is no longer stored", null);
-            } else if (result.has("value")) {
-                entries.put(path, Config.Entry.of(result));
             }
+            values.next().ifPresent(value -> entries.put(path, new Config.Entry(path, value, version)));
         }
         return new Result(ran.equals("success"), Map.copyOf(entries), Map.copyOf(versions));
     }

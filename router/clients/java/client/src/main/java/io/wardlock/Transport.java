@@ -1,10 +1,7 @@
 package io.wardlock;
 
-import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
-import java.io.ByteArrayOutputStream;
 import java.lang.System.Logger.Level;
-import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
@@ -12,6 +9,7 @@ import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -26,11 +24,6 @@ import java.util.function.Consumer;
  * lets go, so messages grow with the load and no call waits for a timer.
  */
 final class Transport implements Connection.Listener {
-    private static final int MAX_MESSAGE_CALLS = 1000;
-    /** A message of this length takes no further call. */
-    private static final int FULL_MESSAGE_BYTES = 64 << 10;
-    /** The gateway would close the connection for a message above 5 MiB, at every retry. */
-    private static final int MAX_CALL_BYTES = (5 << 20) - 4 * FULL_MESSAGE_BYTES;
     /** An alarm that is later than this shows that the process did not run. */
     private static final Duration MAX_ALARM_DELAY = Duration.ofMillis(20);
     /** A gateway that closes a younger socket, without having served a call on it, may be closing every socket. */
@@ -199,49 +192,34 @@ final class Transport implements Connection.Listener {
         if (connection == null) {
             return;
         }
-        var message = new ByteArrayOutputStream();
-        var now = Moment.now();
-        for (int count = 0; count < MAX_MESSAGE_CALLS && message.size() < FULL_MESSAGE_BYTES; count++) {
-            var item = nextItem(now);
-            if (item == null) {
-                break;
-            }
-            message.write(count == 0 ? '[' : ',');
-            message.writeBytes(item);
+        var message = new Message();
+        while (!message.isFull() && !abandoned.isEmpty()) {
+            message.add(Json.text(Json.object("id", abandoned.remove(), "abandon", true)), List.of());
         }
-        if (message.size() > 0) {
-            message.write(']');
-            connection.write(message.toByteArray());
+        var now = Moment.now();
+        boolean congested = connection.isCongested();
+        for (var call = outbox.peek(congested); call != null && !message.isFull(); call = outbox.peek(congested)) {
+            outbox.activate(call);
+            if (!call.result.isDone()) {
+                attempt(call, now, message);
+            }
+        }
+        if (!message.isEmpty()) {
+            connection.write(message.toFrame());
         }
         pump();
     }
 
-    /** Returns the next item of a message, or null. */
-    private byte[] nextItem(Moment now) {
-        if (!abandoned.isEmpty()) {
-            return Json.text(Json.object("id", abandoned.remove(), "abandon", true)).getBytes(StandardCharsets.UTF_8);
-        }
-        boolean congested = connection.isCongested();
-        for (var call = outbox.peek(congested); call != null; call = outbox.peek(congested)) {
-            outbox.activate(call);
-            if (call.result.isDone()) {
-                continue;
-            }
-            if (call.mayOutliveKey()) {
-                timeOut(call);
-                continue;
-            }
-            // Encoding also replaces an unpaired surrogate, for which the gateway would refuse the whole message.
-            var item = call.attempt(++lastId, now).getBytes(StandardCharsets.UTF_8);
-            if (item.length <= MAX_CALL_BYTES) {
-                inFlight.put(call.id, call);
-                call.alarm.ringBy(Outbox.activeUntil(call));
-                call.alarm.ringBy(call.answerBy);
-                return item;
-            }
+    private void attempt(Call call, Moment now, Message message) {
+        if (call.mayOutliveKey()) {
+            timeOut(call);
+        } else if (message.add(call.attempt(++lastId, now), Objects.requireNonNullElse(call.attached, List.of()))) {
+            inFlight.put(call.id, call);
+            call.alarm.ringBy(Outbox.activeUntil(call));
+            call.alarm.ringBy(call.answerBy);
+        } else {
             fail(call, WardlockException.of("too-large", "the request has more than 4.75 MiB", null));
         }
-        return null;
     }
 
     private void onDialed(Connection dialed, WardlockException error) {
@@ -324,31 +302,30 @@ final class Transport implements Connection.Listener {
     }
 
     @Override
-    public void onMessage(Connection from, JsonArray responses) {
+    public void onMessage(Connection from, List<Answer> answers) {
         if (from != connection) {
             return;
         }
         var reasons = new ArrayList<String>();
-        responses.forEach(response -> loop.run(() -> onResponse(response.getAsJsonObject(), reasons::add)));
+        answers.forEach(answer -> loop.run(() -> onAnswer(answer, reasons::add)));
         if (!reasons.isEmpty()) {
             onBroken(from, reasons.get(0));
         }
         pump();
     }
 
-    private void onResponse(JsonObject response, Consumer<String> reconnect) {
-        long status = Json.number(response, "status");
-        var call = inFlight.get(Json.number(response, "id"));
+    private void onAnswer(Answer answer, Consumer<String> reconnect) {
+        long status = answer.status();
+        var call = inFlight.get(answer.id());
         if (call == null) {
             return;
         }
-        boolean hasMore = call.receiver != null && Json.flag(response, "more");
-        if (!Json.flag(response, "more")) {
+        boolean hasMore = call.receiver != null && answer.hasMore();
+        if (!answer.hasMore()) {
             inFlight.remove(call.id);
             call.id = 0;
         }
         outbox.deactivate(call);
-        var body = response.get("body") instanceof JsonObject object ? object : new JsonObject();
         // A refusal such as "held" is service, too. A probe is not, because it needs no cluster.
         if (!hasServed && status < 500 && status != 401 && call != probe) {
             hasServed = true;
@@ -356,16 +333,17 @@ final class Transport implements Connection.Listener {
         }
         if (status < 400) {
             if (call.receiver != null) {
-                call.receive(body);
+                call.receive(answer);
             }
             if (!hasMore) {
                 forget(call);
-                call.result.complete(body);
+                call.values = answer.values();
+                call.result.complete(answer.body());
             }
             return;
         }
-        var error = WardlockException.of(body);
-        onError(call, status, error, Json.number(response, "retryAfterMs"));
+        var error = WardlockException.of(answer.body());
+        onError(call, status, error, answer.retryAfterMs());
         isCredentialRefused |= status == 401;
         // Another connection has a new token, or a gateway that can reach the cluster.
         if (status == 401 || isWorthAnotherGateway(error)) {

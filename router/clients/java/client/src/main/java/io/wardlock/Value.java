@@ -1,8 +1,7 @@
 package io.wardlock;
 
 import com.google.gson.JsonObject;
-import java.nio.CharBuffer;
-import java.nio.charset.CharacterCodingException;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Base64;
@@ -63,37 +62,47 @@ public final class Value {
         return new String(bytes, StandardCharsets.UTF_8);
     }
 
-    /** Reads the value of a document in the exact form. */
-    static Value read(JsonObject document) {
-        var value = Json.string(document, "value");
-        var bytes = "base64".equals(Json.string(document, "encoding"))
-                ? Base64.getDecoder().decode(value)
-                : value.getBytes(StandardCharsets.UTF_8);
-        return new Value(Objects.requireNonNullElse(Json.string(document, "contentType"), ""), bytes, false);
+    /** Copies a value out of a message. */
+    static Value copyOf(String contentType, ByteBuffer message, int offset, int length) {
+        int start = message.arrayOffset() + Objects.checkFromIndexSize(offset, length, message.limit());
+        return new Value(contentType, Arrays.copyOfRange(message.array(), start, start + length), false);
     }
 
-    /** Returns the fields of a comparison, in the shorter of the encodings that keep every byte. */
-    JsonObject toJson() {
+    int size() {
+        return bytes.length;
+    }
+
+    /** Attaches the bytes to a call, and returns the fields of a comparison. */
+    JsonObject toComparison(Attached attached) {
+        var fields = attached.add(bytes);
+        fields.addProperty("contentType", contentType);
+        return fields;
+    }
+
+    /** Attaches the bytes to a call, and returns the fields of a put. */
+    JsonObject toPut(Attached attached) {
+        var fields = toComparison(attached);
+        if (isTypeGuessed) {
+            fields.addProperty("keepType", true);
+        }
+        return fields;
+    }
+
+    /** Returns the fields {@code value} and {@code encoding} that the HTTP API has with {@code exact=true}. */
+    JsonObject toExactJson() {
         var text = text();
-        int base64Length = (bytes.length + 2) / 3 * 4;
-        boolean asText = Arrays.equals(bytes, text.getBytes(StandardCharsets.UTF_8))
-                && Json.text(Json.element(text)).getBytes(StandardCharsets.UTF_8).length - 2 <= base64Length;
-        return Json.object("value", asText ? text : Base64.getEncoder().encodeToString(bytes),
-                "encoding", asText ? "text" : "base64", "contentType", contentType);
-    }
-
-    /** Returns the fields of a put. */
-    JsonObject toPut() {
-        return isTypeGuessed ? Json.with(toJson(), "keepType", true) : toJson();
+        return Arrays.equals(bytes, text.getBytes(StandardCharsets.UTF_8))
+                ? Json.object("value", text, "encoding", "text")
+                : Json.object("value", Base64.getEncoder().encodeToString(bytes), "encoding", "base64");
     }
 
     private static byte[] encode(String text) {
-        try {
-            var encoded = StandardCharsets.UTF_8.newEncoder().encode(CharBuffer.wrap(text));
-            return Arrays.copyOf(encoded.array(), encoded.limit());
-        } catch (CharacterCodingException e) {
-            throw new IllegalArgumentException("the text has an unpaired surrogate, which UTF-8 cannot hold", e);
+        // This replaces what it cannot encode, but is many times faster than an encoder that reports it.
+        var bytes = text.getBytes(StandardCharsets.UTF_8);
+        if (!new String(bytes, StandardCharsets.UTF_8).equals(text)) {
+            throw new IllegalArgumentException("the text has an unpaired surrogate, which UTF-8 cannot hold");
         }
+        return bytes;
     }
 
     @Override

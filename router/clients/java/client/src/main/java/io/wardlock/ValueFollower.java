@@ -1,7 +1,7 @@
 package io.wardlock;
 
 import java.time.Duration;
-import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.Optional;
 
 /** Follows the values under a prefix. The gateway makes sure that each update leads to whole transactions. */
@@ -21,11 +21,12 @@ record ValueFollower(Feed feed, Duration loadTimeout) implements Follower<Config
         feed.close();
     }
 
-    private static Change<Config.Entry> change(Feed.Update update) {
-        var entries = new HashMap<String, Optional<Config.Entry>>();
+    private static Change<Config.Entry> change(Update update) {
+        // In their sorted order, they go into the cache's tree faster.
+        var entries = new LinkedHashMap<String, Optional<Config.Entry>>();
         for (var part : update.parts()) {
-            Json.list(part, "configs", Config.Entry::of).forEach(each -> entries.put(each.path(), Optional.of(each)));
-            Json.items(part, "deleted").forEach(path -> entries.put(path.getAsString(), Optional.empty()));
+            Update.entries(part).forEach(entry -> entries.put(entry.path(), Optional.of(entry)));
+            Json.strings(part.body(), "deleted").forEach(path -> entries.put(path, Optional.empty()));
         }
         return new Change<>(entries, Json.flag(update.last(), "replace"), update.completeAt());
     }

@@ -109,7 +109,7 @@ public final class Wardlock extends Locker implements AutoCloseable {
 
     /** Returns the leader of an election, if it has one. */
     public Optional<Leader> leader(String election) {
-        return find("/leader/" + Json.escape(election), "no-leader").map(Leader::of);
+        return Futures.await(read("/leader/" + Json.escape(election), "no-leader")).map(Leader::of);
     }
 
     /**
@@ -196,10 +196,6 @@ public final class Wardlock extends Locker implements AutoCloseable {
         return call.result;
     }
 
-    JsonObject change(String method, String path, JsonObject body) {
-        return Futures.await(send(new Call(method, path, body, timeout).keyed()));
-    }
-
     CompletableFuture<JsonObject> read(String path) {
         return send(new Call("GET", path, null, timeout));
     }
@@ -217,10 +213,6 @@ public final class Wardlock extends Locker implements AutoCloseable {
     /** Reads a lock without the forecast of its release, which is costly. */
     CompletableFuture<Optional<JsonObject>> readLock(String name) {
         return read(HeldLock.path(name) + "?forecast=false", "lock-free");
-    }
-
-    Optional<JsonObject> find(String path, String absent) {
-        return Futures.await(read(path, absent));
     }
 
     private Session openSession(Duration ttl, boolean serial) {

@@ -102,8 +102,8 @@ public final class Watch implements AutoCloseable {
         }
     }
 
-    private void accept(Feed.Update page) {
-        page.items("events").forEach(event -> events.add(new Event(event)));
+    private void accept(Update page) {
+        events.addAll(page.events());
         next = page.token();
         if (events.isEmpty()) {
             token = next;
@@ -158,7 +158,7 @@ public final class Watch implements AutoCloseable {
             if (parameters.isEmpty()) {
                 throw new IllegalStateException("a watch needs a name or a prefix");
             }
-            return new Watch(client, "/watch?" + String.join("&", parameters) + "&exact=true", since);
+            return new Watch(client, "/watch?" + String.join("&", parameters), since);
         }
     }
 }

@@ -144,6 +144,18 @@ class ConnectionTest extends ClusterTest {
     }
 
     @Test
+    void aWriteThatBlocksDelaysNoOtherTask() throws IOException {
+        try (var deaf = new Server(Server.plain(), (server, socket) -> Server.upgrade(socket));
+             var connected = builder(deaf.url("http")).timeout(Duration.ofMillis(300)).build()) {
+            var value = Value.of("x".repeat(4 << 20));
+            // The buffers of the socket fill up, and the later calls can only fail at their deadlines.
+            for (int i = 0; i < 6; i++) {
+                assertThrows(WardlockException.class, () -> connected.config().put(name, value));
+            }
+        }
+    }
+
+    @Test
     void aBadTokenIsNotPrinted() {
         var builder = Wardlock.builder().addresses(CLUSTER.address());
         var error = assertFails("unauthenticated", builder.token(() -> "secret\nword")::connect);

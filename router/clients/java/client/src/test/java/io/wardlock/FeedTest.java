@@ -21,8 +21,8 @@ import org.junit.jupiter.api.Test;
 
 /** Calls with several answers. */
 class FeedTest {
-    private static final String CACHE = "/config:snapshot?prefix=p&exact=true&follow=true";
-    private static final String WATCH = "/watch?config=p&exact=true";
+    private static final String CACHE = "/config:snapshot?prefix=p&follow=true";
+    private static final String WATCH = "/watch?config=p";
 
     @AutoClose
     private final ScriptedGateway gateway = new ScriptedGateway();
@@ -35,8 +35,8 @@ class FeedTest {
     void aSlowReaderGivesUpTheCallAndMissesNothing() throws IOException {
         var watch = openWatch();
         for (int version = 1; version <= 8; version++) {
-            var event = Json.with(entry("p", "x".repeat(1 << 20)), "version", version);
-            gateway.more(call, "events", List.of(event), "next", "t" + version);
+            var page = Json.object("events", List.of(put(version, 1 << 20)), "next", "t" + version);
+            gateway.answer(call, 200, true, page, "x".repeat(1 << 20));
         }
         expectAbandon();
         for (int version = 1; version <= 4; version++) {
@@ -52,9 +52,18 @@ class FeedTest {
     void aValueThatIsLeftOutIsNotEmpty() throws IOException {
         var watch = openWatch();
         var leftOut = Json.object("event", "put", "size", 20_000);
-        gateway.more(call, "events", List.of(leftOut, entry("p", "")), "next", "t1");
+        gateway.more(call, "events", List.of(leftOut, put(1, 0)), "next", "t1");
         assertEquals(Optional.empty(), watch.next().value());
         assertEquals(Optional.of(""), watch.next().value().map(Value::text));
+    }
+
+    @Test
+    void aValueBeyondItsAttachedBytesEndsTheConnectionAndLosesNoEvent() throws IOException {
+        var watch = openWatch();
+        var page = Json.object("events", List.of(put(1, 3)), "next", "t1");
+        gateway.answer(call, 200, true, page, "ab");
+        gateway.answer(expect(WATCH + "&since=t0"), 200, true, page, "abc");
+        assertEquals(Optional.of("abc"), watch.next().value().map(Value::text));
     }
 
     @Test
@@ -70,13 +79,13 @@ class FeedTest {
     @Test
     void anUpdateThatIsCutOffIsDropped() throws IOException {
         var cache = openCache();
-        gateway.more(call, "configs", List.of(entry("half", "1")), "deleted", List.of("a"));
+        sendPart(call, true, "half", "deleted", List.of("a"));
         gateway.server.goAway();
         expect(CACHE + "&since=t0");
         assertEquals(Set.of("a"), cache.snapshot().keySet());
 
-        gateway.more(call, "configs", List.of(entry("b", "1")));
-        gateway.end(call, 200, "configs", List.of(entry("c", "1")), "token", "t1");
+        sendPart(call, true, "b");
+        sendPart(call, false, "c", "token", "t1");
         expect(CACHE + "&since=t1");
         assertEquals(Set.of("a", "b", "c"), cache.snapshot().keySet());
         cache.close();
@@ -88,7 +97,7 @@ class FeedTest {
         var cache = openCache();
         for (int status : List.of(401, 403)) {
             gateway.end(call, status, "code", status == 401 ? "unauthenticated" : "access-denied");
-            gateway.more(expect(CACHE), "configs", List.of(entry("p" + status, "1")), "token", "t1", "replace", true);
+            sendPart(expect(CACHE), true, "p" + status, "token", "t1", "replace", true);
             await(() -> cache.snapshot().keySet().equals(Set.of("p" + status)));
         }
     }
@@ -100,7 +109,7 @@ class FeedTest {
         cache.onChange(changed -> heard.add(changed.snapshot().keySet()));
         assertEquals(Set.of("a"), heard.take());
         await(() -> cache.age().toMillis() > 500);
-        gateway.more(call, "configs", List.of(), "token", "t1", "completeAfterMs", 3_600_000);
+        gateway.more(call, "paths", List.of(), "token", "t1", "completeAfterMs", 3_600_000);
         await(() -> cache.age().toMillis() < 500);
         assertNull(heard.poll(100, TimeUnit.MILLISECONDS));
         assertTrue(cache.age().toMillis() >= 90, "the cache is never complete up to a time in the future");
@@ -108,11 +117,11 @@ class FeedTest {
 
     @Test
     void aSnapshotThatFailsHalfwayStartsAgain() throws IOException {
-        var path = "/config:snapshot?prefix=p&exact=true";
+        var path = "/config:snapshot?prefix=p";
         var reading = start(() -> client.config().snapshot("p"));
-        gateway.more(expect(path), "configs", List.of(entry("old", "1")));
+        sendPart(expect(path), true, "old");
         gateway.end(call, 503, "code", "unavailable");
-        gateway.end(expect(path), 200, "configs", List.of(entry("new", "1")), "token", "t0");
+        sendPart(expect(path), false, "new", "token", "t0");
         assertEquals(Set.of("new"), result(reading).entries().keySet());
     }
 
@@ -132,13 +141,14 @@ class FeedTest {
 
     private Cache<Config.Entry> openCache() throws IOException {
         var opening = start(() -> client.config().cache("p"));
-        gateway.more(expect(CACHE), "configs", List.of(entry("a", "1")), "token", "t0", "replace", true);
+        sendPart(expect(CACHE), true, "a", "token", "t0", "replace", true);
         return result(opening);
     }
 
     private JsonObject expect(String path) {
         call = gateway.take();
         assertEquals(path, Json.string(call, "path"));
+        assertEquals("0", Json.string(call, "attached"));
         return call;
     }
 
@@ -146,7 +156,14 @@ class FeedTest {
         assertEquals(Json.object("id", call.get("id"), "abandon", true), gateway.take());
     }
 
-    private static JsonObject entry(String path, String text) {
-        return Json.object("path", path, "value", text, "encoding", "text", "contentType", "text/plain", "version", 1);
+    /** Sends a part of a snapshot with one path. */
+    private void sendPart(JsonObject to, boolean more, String path, Object... fields) throws IOException {
+        var lists = Json.object("paths", List.of(path), "versions", List.of(1), "sizes", List.of(1),
+                "contentTypes", List.of("text/plain"));
+        gateway.answer(to, 200, more, Json.with(lists, fields), "1");
+    }
+
+    private static JsonObject put(int version, int size) {
+        return Json.object("event", "put", "version", version, "value", List.of(0, size), "encoding", "attached");
     }
 }

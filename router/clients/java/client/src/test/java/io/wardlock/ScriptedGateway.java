@@ -15,6 +15,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 /** A gateway on loopback whose answers a test writes by hand. */
 final class ScriptedGateway implements AutoCloseable {
     private static final int TEXT_FRAME = 0x81;
+    private static final int BINARY_FRAME = 0x82;
 
     private final BlockingQueue<JsonObject> calls = new LinkedBlockingQueue<>();
     private volatile Socket latest;
@@ -31,12 +32,35 @@ final class ScriptedGateway implements AutoCloseable {
 
     /** Sends an answer after which the call stays open. */
     void more(JsonObject call, Object... fields) throws IOException {
-        send(Json.object("id", call.get("id"), "status", 200, "more", true, "body", Json.object(fields)));
+        answer(call, 200, true, Json.object(fields), "");
     }
 
     /** Sends the last answer of a call. */
     void end(JsonObject call, int status, Object... fields) throws IOException {
-        send(Json.object("id", call.get("id"), "status", status, "body", Json.object(fields)));
+        answer(call, status, false, Json.object(fields), "");
+    }
+
+    /** Sends an answer with attached ASCII text. */
+    void answer(JsonObject call, int status, boolean more, JsonObject body, String attached) throws IOException {
+        var answer = Json.object("id", call.get("id"), "status", status, "more", more ? true : null, "body", body,
+                "attached", attached.isEmpty() ? null : attached.length());
+        var message = Json.text(Json.element(List.of(answer))) + (attached.isEmpty() ? "" : "\0" + attached);
+        var payload = message.getBytes(StandardCharsets.UTF_8);
+        var frame = ByteBuffer.allocate(10 + payload.length)
+                .put((byte) (attached.isEmpty() ? TEXT_FRAME : BINARY_FRAME)).put((byte) 127);
+        latest.getOutputStream().write(frame.putLong(payload.length).put(payload).array());
+    }
+
+    /** Reads a frame of the client from its second byte on. */
+    static byte[] readPayload(DataInputStream in) throws IOException {
+        int code = in.readUnsignedByte() & 0x7f;
+        int length = code == 127 ? (int) in.readLong() : code == 126 ? in.readUnsignedShort() : code;
+        var mask = in.readNBytes(4);
+        var payload = in.readNBytes(length);
+        for (int i = 0; i < payload.length; i++) {
+            payload[i] ^= mask[i & 3];
+        }
+        return payload;
     }
 
     @Override
@@ -44,25 +68,12 @@ final class ScriptedGateway implements AutoCloseable {
         server.close();
     }
 
-    private void send(JsonObject answer) throws IOException {
-        var payload = Json.text(Json.element(List.of(answer))).getBytes(StandardCharsets.UTF_8);
-        var frame = ByteBuffer.allocate(10 + payload.length).put((byte) TEXT_FRAME).put((byte) 127);
-        latest.getOutputStream().write(frame.putLong(payload.length).put(payload).array());
-    }
-
     private void serve(Socket socket) throws IOException {
         latest = socket;
         Server.upgrade(socket);
         var in = new DataInputStream(socket.getInputStream());
         while (in.readUnsignedByte() == TEXT_FRAME) {
-            int code = in.readUnsignedByte() & 0x7f;
-            int length = code == 127 ? (int) in.readLong() : code == 126 ? in.readUnsignedShort() : code;
-            var mask = in.readNBytes(4);
-            var payload = in.readNBytes(length);
-            for (int i = 0; i < payload.length; i++) {
-                payload[i] ^= mask[i & 3];
-            }
-            Json.parseStrictly(new String(payload, StandardCharsets.UTF_8)).getAsJsonArray()
+            Json.parseStrictly(new String(readPayload(in), StandardCharsets.UTF_8)).getAsJsonArray()
                     .forEach(call -> calls.add(call.getAsJsonObject()));
         }
     }

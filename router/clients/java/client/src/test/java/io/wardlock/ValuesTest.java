@@ -8,6 +8,8 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -52,10 +54,32 @@ class ValuesTest extends ClusterTest {
     }
 
     @Test
-    void aValueTravelsInItsShorterEncoding() {
-        var values = Stream.of(Value.of("größe"), Value.of("\0\0\0"), Value.of("text/plain", new byte[] {-1}));
-        assertEquals(List.of("text", "base64", "base64"),
-                values.map(value -> Json.string(value.toJson(), "encoding")).toList());
+    void theFieldsOfAnEventAndOfARawCallAreThoseOfTheHttpApi() {
+        try (var watch = client.watch().name(Kind.CONFIG, name).open()) {
+            for (var value : List.of(Value.of("größe"), Value.of("image/png", new byte[] {-1, 0}))) {
+                client.config().put(name, value);
+                var event = watch.next();
+                var raw = Json.parse(client.call("GET", "/config/" + name + "?exact=true", null)).getAsJsonObject();
+                for (var field : List.of("value", "encoding", "contentType")) {
+                    assertEquals(Optional.of(Json.string(raw, field)), event.field(field));
+                }
+            }
+        }
+    }
+
+    @Test
+    void callsThatShareAMessageKeepTheirOwnBytes() {
+        var tasks = IntStream.range(0, 32).mapToObj(task -> start(() -> {
+            var path = name + "/" + task;
+            var value = Value.of((task + ",").repeat(task));
+            for (int round = 0; round < 10; round++) {
+                client.config().put(path, value);
+                assertEquals(value, client.config().get(path).orElseThrow().value());
+            }
+            return Map.entry(path, new Config.Entry(path, value, 10));
+        })).toList();
+        var stored = tasks.stream().map(ClusterTest::result).collect(Collectors.toSet());
+        assertEquals(stored, client.config().snapshot(name).entries().entrySet());
     }
 
     @Test
