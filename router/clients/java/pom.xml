@@ -125,7 +125,7 @@
     </build>
 
     <profiles>
-        <!-- The benchmark needs the clients of etcd and Redis, so only `bench` builds it. -->
+        <!-- The benchmark needs the client of etcd, so only `bench` builds it. -->
         <profile>
             <id>benchmark</id>
             <modules>

@@ -9,7 +9,7 @@
     </parent>
 
     <artifactId>wardlock-benchmark</artifactId>
-    <name>Benchmark of the clients of Wardlock, etcd and Redis</name>
+    <name>Benchmark of the clients of Wardlock and etcd</name>
 
     <properties>
         <maven.install.skip>true</maven.install.skip>
@@ -28,9 +28,9 @@
             <version>0.8.7</version>
         </dependency>
         <dependency>
-            <groupId>org.redisson</groupId>
-            <artifactId>redisson</artifactId>
-            <version>4.9.0</version>
+            <groupId>com.google.code.gson</groupId>
+            <artifactId>gson</artifactId>
+            <version>${gson.version}</version>
         </dependency>
     </dependencies>
 
