@@ -39,7 +39,7 @@ func configPath(path string) string { return "/config/" + url.PathEscape(path) }
 func (c *Client) Get(ctx context.Context, path string) (Value, error) {
 	var response struct {
 		valueDocument
-		attachment
+		attachment `json:"-"`
 	}
 	if err := c.callWithValues(ctx, http.MethodGet, configPath(path), nil, attachment{}, &response); err != nil {
 		return Value{}, err

@@ -60,7 +60,7 @@ type state struct {
 
 // A part is one answer of a state. Its values are attached in the order of their paths.
 type part struct {
-	attachment
+	attachment      `json:"-"`
 	Paths           []string `json:"paths"`
 	Versions        []uint64 `json:"versions"`
 	Sizes           []int    `json:"sizes"`

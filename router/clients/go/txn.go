@@ -89,9 +89,9 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
 		body.Compare = append(body.Compare, values.add(condition.fields))
 	}
 	var response struct {
-		attachment
-		Branch  string
-		Results []valueDocument
+		attachment `json:"-"`
+		Branch     string
+		Results    []valueDocument
 	}
 	if err := c.callWithValues(ctx, http.MethodPost, "/txn", body, values, &response); err != nil {
 		return TxnResult{}, err

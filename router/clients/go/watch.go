@@ -167,7 +167,7 @@ func (w *Watcher) skipToNow(ctx context.Context) error {
 // readPage waits for the next page of a watch, and keeps its token.
 func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Time, err error) {
 	var page struct {
-		attachment
+		attachment      `json:"-"`
 		Events          []json.RawMessage
 		Next            string
 		CompleteAfterMs *int64
