@@ -1,6 +1,7 @@
 """Helpers of the tests."""
 
 import contextlib
+import io
 import json
 import subprocess
 import threading
@@ -39,6 +40,20 @@ def output(process: subprocess.Popen[str]) -> list[str]:
     return process.communicate(timeout=3 * PATIENCE)[0].splitlines()
 
 
+def split(message: str | bytes) -> list[tuple[Any, bytes]]:
+    """Return the calls or answers of a message, each with its attached bytes."""
+    array, _, rest = (message.encode() if isinstance(message, str) else message).partition(b"\0")
+    attached = io.BytesIO(rest)
+    return [(each, attached.read(each.get("attached", 0))) for each in json.loads(array)]
+
+
+def join(answers: list[tuple[Any, bytes]]) -> str | bytes:
+    """Make a message as a gateway does. An answer that has lost its field `attached` also loses its bytes."""
+    array = json.dumps([answer for answer, _ in answers])
+    attached = b"".join(data for answer, data in answers if "attached" in answer)
+    return array.encode() + b"\0" + attached if attached else array
+
+
 class Relay(contextlib.ExitStack):
     """Stands in front of a gateway. `edit(call, answer)` returns the answer that the client gets, or `None`."""
 
@@ -60,13 +75,13 @@ class Relay(contextlib.ExitStack):
         def answer() -> None:
             with contextlib.suppress(ConnectionClosed):
                 for message in gateway:
-                    answers = [self.edit(calls[each["id"]], each) for each in json.loads(message)]
-                    client.send(json.dumps([each for each in answers if each]))
+                    edited = [(self.edit(calls[each["id"]], each), data) for each, data in split(message)]
+                    client.send(join([(each, data) for each, data in edited if each]))
 
         with connect(self._gateway, proxy=None, max_size=None) as gateway, contextlib.suppress(ConnectionClosed):
             threading.Thread(target=answer, daemon=True).start()
             for message in client:
-                for call in json.loads(message):
+                for call, _ in split(message):
                     if "path" in call:
                         calls[call["id"]] = call
                         self.paths.append(call["path"])

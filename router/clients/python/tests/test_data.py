@@ -72,6 +72,17 @@ def test_services_and_their_cache(client: Client, name: str) -> None:
         eventually(lambda: not cache)
 
 
+def test_an_instance_has_its_defaults_or_its_own_fields(client: Client, name: str) -> None:
+    plain = client.register(name, "1", "web", 80)
+    special = client.register(name, "2", "web", 81, tags=["eu"], weight=0, health="warning", metadata={"a": "b"})
+    expected = (
+        wardlock.Instance("1", "web", 80, "passing", 1, (), {}),
+        wardlock.Instance("2", "web", 81, "warning", 0, ("eu",), {"a": "b"}),
+    )
+    with plain, special, client.cache_services(name) as cache:
+        assert client.instances(name) == cache[name] == expected
+
+
 def test_a_cache_loads_every_page_and_follows_changes(client: Client, name: str) -> None:
     for start in range(0, 1100, 100):
         client.transact(success=[txn.put(f"{{{name}}}/{index}", index) for index in range(start, start + 100)])

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support import PATIENCE, eventually, waiters
+from support import PATIENCE, eventually, split, waiters
 from websockets.http11 import Request, Response
 from websockets.sync.server import ServerConnection, serve
 
@@ -31,7 +31,7 @@ def gateway(answer: Callable[[dict[str, Any]], dict[str, Any]] = lambda _: NO_VA
 
     def handle(connection: ServerConnection) -> None:
         for message in connection:
-            connection.send(json.dumps([{"id": call["id"], **answer(call)} for call in json.loads(message)]))
+            connection.send(json.dumps([{"id": call["id"], **answer(call)} for call, _ in split(message)]))
 
     with serve(handle, "127.0.0.1", 0, **options) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

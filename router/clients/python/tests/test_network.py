@@ -1,6 +1,7 @@
 """Proxies, host names, silent gateways, and answers that cannot be read."""
 
 import asyncio
+import json
 import socket
 import sys
 import time
@@ -143,6 +144,23 @@ def test_a_malformed_answer_fails_only_its_call(relay: Relay, name: str, damage:
         with pytest.raises(wardlock.Error, match="cannot read the answer"):
             client.lock(name).acquire()
         client.lock(name, wait=PATIENCE).acquire()
+
+
+def test_a_message_can_come_in_fragments(relay: Relay, name: str) -> None:
+    def fragment(_: Any, answer: Any) -> None:
+        message = json.dumps([answer])
+        relay.connections[0].send([message[:5], message[5:]])
+
+    relay.edit = fragment
+    with Client(relay.url) as client:
+        assert client.put(name, 1) == 1
+    assert len(relay.connections) == 1
+
+
+def test_a_malformed_message_ends_its_connection(relay: Relay, name: str) -> None:
+    relay.edit = lambda _, answer: answer if len(relay.connections) > 1 else relay.connections[0].send("{")
+    with Client(relay.url, timeout=4) as client:
+        assert client.put(name, 1) == 1
 
 
 def test_a_failed_keep_alive_is_repeated(relay: Relay, name: str) -> None:

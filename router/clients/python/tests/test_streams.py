@@ -65,7 +65,7 @@ def test_an_update_that_is_cut_off_is_not_shown(relay: Relay, client: Client, na
         next(changes)
 
         def withhold_the_end(_: Any, answer: Any) -> Any:
-            if withheld or (answer["body"].get("token") and answer["body"].get("configs")):
+            if withheld or (answer["body"].get("token") and answer["body"].get("paths")):
                 return withheld.append(answer)
             return answer
 
@@ -84,7 +84,7 @@ def test_a_cache_loads_again_only_after_a_refusal(
     relay: Relay, client: Client, name: str, status: int, continues: bool
 ) -> None:
     with Client(relay.url) as reader, reader.cache_values(name) as cache:
-        replace_once(relay, lambda body: body["configs"], problem(status, "any"))
+        replace_once(relay, lambda body: body["paths"], problem(status, "any"))
         client.put(name, 1)
         eventually(lambda: name in cache)
         assert ("since=" in relay.paths[-1]) == continues
@@ -144,6 +144,20 @@ def test_a_new_watch_has_a_token_from_before_its_first_event(relay: Relay, name:
     with Client(relay.url) as watcher, watcher.watch(config=name) as events:
         assert events.wait(PATIENCE)
         assert events.token == starts[0]
+
+
+def test_an_event_that_has_arrived_is_taken_without_the_io_thread(
+    client: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with client.watch(config=name) as events:
+        before = events.token
+        client.put(name, 1)
+        eventually(lambda: events._page.items)
+        assert events.token == before
+        with monkeypatch.context() as patch:
+            patch.setattr(client._runner, "call", None)
+            assert next(events).value == 1
+        assert events.token != before
 
 
 def test_a_silent_call_is_made_again(relay: Relay, client: Client, name: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,5 +1,6 @@
 """A value comes back as it was stored."""
 
+import asyncio
 import copy
 import json
 import math
@@ -9,7 +10,7 @@ from typing import Any
 import pytest
 from support import Relay
 
-from wardlock import Client, Entry, txn
+from wardlock import Client, Entry, Error, txn
 
 JSON = "application/json"
 NOT_PARSED = [b"// c\n{}", b'{"a":1,}', b"\xef\xbb\xbf{}", b"", b"NaN", b"[1e999]", b"9" * 5000, b"\xff"]
@@ -64,9 +65,41 @@ def test_what_cannot_be_stored_is_refused(client: Client, value: object) -> None
     assert client.get("refused") is None
 
 
-@pytest.mark.parametrize(("data", "encoding"), [(b"plain", "text"), (b"\0\0\0", "base64"), (b"\xff", "base64")])
-def test_the_shorter_encoding_is_sent(data: bytes, encoding: str) -> None:
-    assert txn.put("a", data)["encoding"] == encoding
+def test_only_a_string_can_have_a_type_other_than_json(client: Client, name: str) -> None:
+    with pytest.raises(Error, match="must be a string"):
+        client.put(name, [1], content_type="text/plain")
+
+
+@pytest.mark.parametrize("data", [b"", "é\0".encode(), b"\xff"], ids=short)
+def test_the_fields_of_an_event_and_a_raw_call_are_json(client: Client, name: str, data: bytes) -> None:
+    with client.watch(config=name) as events:
+        since = events.token
+        client.put(name, data)
+        event = pickle.loads(pickle.dumps(next(events)))
+    assert [event.fields] == client.call("GET", f"/watch?config={name}&exact=true&wait=5&since={since}")["events"]
+
+
+def test_the_calls_and_answers_of_one_message_have_their_own_bytes(client: Client, name: str) -> None:
+    async def swap(index: int) -> list[bytes | None]:
+        values = {f"{name}/{index}/{part}": bytes([index, part, 0]) * part for part in range(3)}
+        await client.transact.aio(success=[txn.put(*item) for item in values.items()])
+        compare = [txn.equals(*item) for item in values.items()]
+        result = await client.transact.aio(compare=compare, success=map(txn.get, values))
+        return [entry.data for entry in result.entries]
+
+    async def main() -> list[list[bytes | None]]:
+        return await asyncio.gather(*map(swap, range(20)))
+
+    assert asyncio.run(main()) == [[bytes([index, part, 0]) * part for part in range(3)] for index in range(20)]
+
+
+def test_a_value_that_is_cut_short_is_an_error(relay: Relay, client: Client, name: str) -> None:
+    client.put(name, "whole")
+    relay.edit = lambda _, answer: answer | {"attached": 4}
+    with Client(relay.url) as reader:
+        for read in reader.get, reader.snapshot:
+            with pytest.raises(Error, match="cannot read the answer"):
+                read(name)
 
 
 def test_the_largest_text_is_watched_and_copied(client: Client, name: str) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
-from typing import Protocol, Self
+from typing import Any, Protocol, Self
 
 from ._clock import Duration, now, seconds
 from ._errors import Closed
@@ -12,17 +12,17 @@ from ._runner import Closing, Resource, operation
 from ._table import Table
 
 
-class Follower[T](Protocol):
-    """The way in which one kind of cache fills its table."""
+class Follower[S, T](Protocol):
+    """The way in which one kind of cache fills its table. It stores an `S` for each entry of type `T`."""
 
     link: Link
     prefix: str
-    table: Table[T]
+    table: Table[S]
 
     async def follow(self) -> None:
         """Load the table if necessary, and update it for some time. The next call continues from there."""
 
-    def hand_out(self, entry: T, /) -> T:
+    def hand_out(self, stored: S, /) -> T:
         """Return an entry with which its caller can change nothing for others."""
 
 
@@ -37,7 +37,7 @@ class Cache[T](Mapping[str, T], Closing, Resource):
     The cache can change between two lookups, also those that `dict(cache)` makes.
     """
 
-    def __init__(self, follower: Follower[T], client: object = None) -> None:
+    def __init__(self, follower: Follower[Any, T], client: object = None) -> None:
         self._client = client  # A client that is collected closes itself.
         self._follower, self._runner, self._table = follower, follower.link.runner, follower.table
         self._task: asyncio.Task[Exception] | None = None
@@ -86,7 +86,7 @@ class Cache[T](Mapping[str, T], Closing, Resource):
         """Return the names and entries of a snapshot."""
         return self.snapshot().items()
 
-    def _live(self) -> Table[T]:
+    def _live(self) -> Table[Any]:
         self._runner.check()
         if self._task is None:
             raise Closed("the cache is closed")

@@ -25,7 +25,7 @@ from ._pool import Pool
 from ._report import Hook
 from ._runner import Closing, Runner, operation
 from ._session import await_stops
-from ._snapshot import Snapshot, ValueFollower, read_snapshot
+from ._snapshot import Snapshot, ValueFollower, read_paths, read_snapshot
 from ._threads import process
 from ._types import Holder, Instance, Kind, Leader
 from ._values import Entry, encode_put, parse_entry
@@ -201,7 +201,7 @@ class Client(Locker, Closing):
     @operation
     async def get(self, path: str) -> Entry | None:
         """Return a configuration value with its version, or `None` if the path has no value."""
-        document = await _reads.find(self._link, f"/config/{segment(path)}?exact=true", "no-such-path")
+        document = await _reads.find(self._link, f"/config/{segment(path)}", "no-such-path", attaches=True)
         return parse_entry(document) if document else None
 
     @operation
@@ -210,12 +210,12 @@ class Client(Locker, Closing):
 
         The client's `timeout` limits the wait for the first values, and does not interrupt a long transfer.
         """
-        return await read_snapshot(self._link, prefix, values=True)
+        return await read_snapshot(self._link, prefix)
 
     @operation
     async def paths(self, prefix: str = "") -> list[str]:
         """Return the configuration paths that begin with `prefix`, in one step as `snapshot` does."""
-        return list(await read_snapshot(self._link, prefix, values=False))
+        return await read_paths(self._link, prefix)
 
     @operation
     async def put(
@@ -234,7 +234,7 @@ class Client(Locker, Closing):
             VersionMismatch: The path is not at `expected_version`. Version 0 means that it has no value.
         """
         body = {**encode_put(value, content_type), "expectedVersion": expected_version}
-        return int((await self._change("PUT", f"/config/{segment(path)}", body))["version"])
+        return int((await self._change("PUT", f"/config/{segment(path)}", body, attaches=True))["version"])
 
     @operation
     async def delete(self, path: str, *, expected_version: int | None = None) -> bool:
@@ -252,8 +252,8 @@ class Client(Locker, Closing):
         self, *, compare: Iterable[txn.Comparison] = (), success: Iterable[txn.Op] = (), failure: Iterable[txn.Op] = ()
     ) -> txn.Result:
         """Run `success` if all comparisons hold, and otherwise `failure`, atomically. See `wardlock.txn`."""
-        body = {"compare": [*compare], "success": [*success], "failure": [*failure], "exact": True}
-        done = await self._change("POST", "/txn", body)
+        body = {"compare": [*compare], "success": [*success], "failure": [*failure]}
+        done = await self._change("POST", "/txn", body, attaches=True)
         return txn.Result(done["branch"] == "success", tuple(map(parse_entry, done["results"])))
 
     @operation
@@ -335,8 +335,8 @@ class Client(Locker, Closing):
         """
         await self._core.close()
 
-    async def _change(self, method: str, path: str, body: Json | None = None) -> Json:
-        return await self._link.send(Call(method, path, body, key=uuid.uuid4().hex))
+    async def _change(self, method: str, path: str, body: Json | None = None, *, attaches: bool = False) -> Json:
+        return await self._link.send(Call(method, path, body, key=uuid.uuid4().hex, attaches=attaches))
 
 
 class Session(Locker, Closing):

@@ -15,13 +15,14 @@ from typing import Any, cast
 from urllib.parse import urlsplit
 from urllib.request import getproxies, proxy_bypass
 
-from websockets.asyncio.client import ClientConnection, connect
+from websockets.asyncio.client import connect
 from websockets.exceptions import InvalidMessage, InvalidStatus
 from websockets.http11 import Response
 
 from ._errors import AuthError, Error, NoSocket, TLSError, Unavailable, from_problem
 from ._loop import Loop
 from ._order import Order
+from ._socket import CLOSE_TIMEOUT, Connection
 from ._threads import original
 
 StrPath = str | os.PathLike[str]
@@ -86,23 +87,6 @@ class Settings:
         return {"Authorization": f"Bearer {token}"}
 
 
-class Connection(ClientConnection):
-    """A WebSocket that counts the bytes that it has received."""
-
-    received = 0
-    host = ""
-
-    def data_received(self, data: bytes) -> None:
-        self.received += len(data)
-        super().data_received(data)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        """Keep the alert with which TLS 1.3 rejects a client certificate. It arrives in place of the response."""
-        super().connection_lost(exc)
-        if self.protocol.handshake_exc and isinstance(exc, ssl.SSLError):
-            self.protocol.handshake_exc = exc
-
-
 class _Connect(connect):
     def process_redirect(self, exc: Exception) -> Exception:
         """Follow no redirect, so that the token goes only to the configured addresses."""
@@ -132,7 +116,7 @@ async def open_socket(settings: Settings, address: str, timeout: float, order: O
                 compression=None,
                 open_timeout=None,
                 ping_interval=None,
-                close_timeout=0.2,
+                close_timeout=CLOSE_TIMEOUT,
                 max_size=64 << 20,
                 logger=_no_log,
                 **route,

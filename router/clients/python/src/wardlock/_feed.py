@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ._clock import now
@@ -12,6 +13,8 @@ from ._runner import Waiters
 
 MAX_BYTES = 4 << 20
 """The size of the pages that nobody has taken, from which the call is given up."""
+EVENT_BYTES = 512
+"""About the size of an event without its name and its value."""
 PAGE = 256
 """The number of events up to which waiting pages are joined, so that a consumer that is behind takes fewer steps."""
 CALL_INTERVAL = 0.1
@@ -47,6 +50,8 @@ class Feed:
         self._last_call = -math.inf
         self._task: asyncio.Task[None] | None = None
         self._waiters = Waiters()
+        self.offer: Callable[[Page], bool] = lambda _: False
+        """Gets each new page that is next in line, and returns whether it takes the page without a `poll`."""
 
     def poll(self) -> Page | None:
         """Take a page. If there is none, see to it that the call is open."""
@@ -79,12 +84,13 @@ class Feed:
             self._task.cancel()
 
     def path(self) -> str:
-        return query("/watch", **self._selection, exact="true", since=self._next)
+        return query("/watch", **self._selection, since=self._next)
 
     def receive(self, call: Call, body: Json) -> bool:
         if self._next:
             events, complete_at = body["events"], call.complete_at(body)
-            self._keep(Page(body["next"], events, complete_at=complete_at, size=len(repr(events)), joinable=True))
+            size = sum(EVENT_BYTES + len(event.get("name", "")) + len(event.get("value", b"")) for event in events)
+            self._keep(Page(body["next"], events, complete_at=complete_at, size=size, joinable=True))
         else:
             self._keep(Page(body["next"], error=self._unreported))
             self._unreported = None
@@ -97,8 +103,9 @@ class Feed:
         self._last_call = now()
         patience = SILENCE if self._next else GIVE_UP + 1
         limit = 2 * patience if self._next else min(self._link.timeout, 2 * GIVE_UP)
+        call = Call("GET", self.path(), limit=limit, patience=patience, paced=False, attaches=True, receiver=self)
         try:
-            await self._link.send(Call("GET", self.path(), limit=limit, patience=patience, paced=False, receiver=self))
+            await self._link.send(call)
         except Gap as gap:
             if resume := gap.problem.get("resume"):
                 self._keep(Page(resume, error=gap))
@@ -108,6 +115,12 @@ class Feed:
             self._keep(Page(self._next or "", error=malformed("GET /watch", error)))
 
     def _keep(self, page: Page) -> None:
+        if self._pages or not self.offer(page):
+            self._queue(page)
+        self._next = page.next or None
+        self._waiters.wake()
+
+    def _queue(self, page: Page) -> None:
         last = self._pages[-1] if self._pages else None
         if last and last.joinable and page.joinable and len(last.events) + len(page.events) <= PAGE:
             last.events += page.events
@@ -116,5 +129,3 @@ class Feed:
         else:
             self._pages.append(page)
         self._bytes += page.size
-        self._next = page.next or None
-        self._waiters.wake()

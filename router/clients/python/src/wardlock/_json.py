@@ -15,10 +15,10 @@ _STEPS = bytes(1 if byte in b"[{" else 255 if byte in b"]}" else 0 for byte in r
 encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
 
-def check_value(value: object) -> None:
-    """Raise `TypeError` or `ValueError` unless JSON can hold the value."""
+def dump_value(value: object) -> bytes:
+    """Return a value as JSON. Raise `TypeError` or `ValueError` unless JSON can hold it."""
     try:
-        encode(value).encode()
+        data = encode(value).encode()
     except RecursionError:
         raise ValueError("the value is nested too deeply for JSON") from None
     unchecked = [value]
@@ -31,6 +31,7 @@ def check_value(value: object) -> None:
             unchecked += item.values()
         elif isinstance(item, list | tuple):
             unchecked += item
+    return data
 
 
 def parse_value(data: bytes) -> Any:
@@ -38,8 +39,8 @@ def parse_value(data: bytes) -> Any:
     return json.loads(data.decode(), parse_float=_finite, parse_constant=_finite)
 
 
-def parse_message(message: bytes) -> Any:
-    """Parse a message. The answer to `Client.call` can embed whatever JSON other clients have stored.
+def parse_answers(message: bytes) -> Any:
+    """Parse the JSON of a message. The answer to `Client.call` can embed whatever JSON other clients have stored.
 
     Such a value is left in base64 if it is too deep for Python, or has too long an integer.
     """

@@ -21,6 +21,7 @@ import random
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Protocol
 from urllib.parse import quote, unquote, urlencode
 
@@ -28,12 +29,13 @@ from websockets.exceptions import ConnectionClosed
 from websockets.frames import CloseCode
 
 from ._clock import now
-from ._connect import Connection, Settings, open_socket
+from ._connect import Settings, open_socket
 from ._errors import Error, Json, OutcomeUnknown, Unavailable, from_problem, malformed
-from ._json import encode, parse_message
+from ._message import Encoded, encode_call, insert_values, join_calls, split_answers
 from ._order import Order
 from ._report import ClientEvent
 from ._runner import Runner, resolve
+from ._socket import CLOSE_TIMEOUT, Connection
 
 GIVE_UP = 5.0
 """The time without service after which a call fails. The gateway, too, takes at most this long beyond a `wait`."""
@@ -109,6 +111,8 @@ class Call:
     """Whether it is sent before the calls that are ready."""
     outlives_close: bool = False
     """Whether it keeps a session alive or finishes earlier work, and so goes on after a close."""
+    attaches: bool = False
+    """Whether the values in its body and in its answers are `bytes`."""
     receiver: Receiver | None = None
 
     first_sent: float = math.inf
@@ -121,7 +125,7 @@ class Call:
     error: Error | None = None
     """The reason for the latest retry."""
     id: int = -1
-    encoded: bytes = b""
+    encoded: Encoded = field(init=False)
     deadline: float = math.inf
     give_up: float = math.inf
     answer: asyncio.Future[Json] = field(init=False)
@@ -148,10 +152,14 @@ class Call:
         after = body.get("completeAfterMs")
         return -math.inf if after is None else min(now(), self.last_sent + after / 1000)
 
-    def next_attempt(self) -> bytes:
-        if self.receiver:
-            self.path = self.receiver.path()
-            self.encoded = _encode_call(self)
+    def encode(self) -> None:
+        fields = {"method": self.method, "path": self.path, "body": self.body, "key": self.key}
+        self.encoded = encode_call(fields, attaches=self.attaches)
+
+    def next_attempt(self) -> Encoded:
+        if self.receiver and (path := self.receiver.path()) != self.path:
+            self.path = path
+            self.encode()
         return self.encoded
 
     def interrupted(self) -> None:
@@ -173,12 +181,6 @@ class Call:
     def fail(self, error: Error) -> None:
         if not self.answer.done():
             self.answer.set_exception(error)
-
-
-def _encode_call(call: Call) -> bytes:
-    """Encode all that follows the id."""
-    item = {"method": call.method, "path": call.path, "body": call.body, "key": call.key}
-    return encode({name: value for name, value in item.items() if value is not None}).encode()[1:]
 
 
 class Link:
@@ -230,10 +232,10 @@ class Link:
         if self._open_bytes > MAX_OPEN_BYTES and not (call.paced or call.limit == math.inf):
             self._overflow = self._overflow or Link(self.runner, self.settings, self.timeout, self._connect_timeout)
             return await self._overflow.send(call)
-        call.encoded = _encode_call(call)
-        if len(call.encoded) > MAX_BYTES:
-            raise Error(f"{call}: the request has {len(call.encoded)} bytes, which is too large", "too-large")
-        start, size = now(), CALL_OVERHEAD + len(call.encoded)
+        call.encode()
+        if call.encoded.size > MAX_BYTES:
+            raise Error(f"{call}: the request has {call.encoded.size} bytes, which is too large", "too-large")
+        start, size = now(), CALL_OVERHEAD + call.encoded.size
         call.answer = self.runner.loop.create_future()
         call.deadline = start + (self.timeout if call.limit is None else call.limit)
         call.give_up = start + GIVE_UP
@@ -256,7 +258,7 @@ class Link:
                 call.timer.cancel()
             if self._in_flight.pop(call.id, None):
                 self._abandoned.append(call.id)
-                self._work.set()
+                self._wake()
             if not call.paced:
                 self._open_bytes -= size
             elif call in self._held_back:
@@ -281,14 +283,14 @@ class Link:
     async def close(self) -> None:
         if self._socket:
             # The library's own timeout does not cover a gateway that has stopped reading.
-            await asyncio.wait([self.runner.spawn(self._socket.close())], timeout=0.2)
+            await asyncio.wait([self.runner.spawn(self._socket.close())], timeout=CLOSE_TIMEOUT)
         if self._overflow:
             await self._overflow.close()
 
     def _pace(self) -> None:
         while self._held_back and self._paced_bytes < MAX_PACED_BYTES:
             call, _ = self._held_back.popitem(last=False)
-            self._paced_bytes += CALL_OVERHEAD + len(call.encoded)
+            self._paced_bytes += CALL_OVERHEAD + call.encoded.size
             call.give_up = max(call.give_up, self._last_served + GIVE_UP)
             self._enqueue(call)
 
@@ -297,7 +299,13 @@ class Link:
             self._ready.appendleft(call)
         else:
             self._ready.append(call)
-        self._work.set()
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._socket:
+            self._socket.write_soon()
+        else:
+            self._work.set()
 
     def _set_timers(self) -> None:
         calls, self._untimed, self._timer = self._untimed, set(), None
@@ -404,19 +412,18 @@ class Link:
         self._socket, self._connect_error = socket, None
         opened, planned = now(), False
         self.runner.emit(ClientEvent("connected", address=address))
-        writer, pinger = self.runner.spawn(self._write(socket)), self.runner.spawn(self._ping(socket))
+        socket.on_message, socket.next_message = partial(self._read, address), self._next_message
+        socket.write_soon()
+        pinger = self.runner.spawn(self._ping(socket))
         try:
-            await self._read(socket)
-        except ConnectionClosed as closed:
+            await socket.wait_closed()
             if not self.runner.closed:
+                closed = socket.protocol.close_exc
                 goes_away = closed.rcvd is not None and closed.rcvd.code == CloseCode.GOING_AWAY
                 planned = goes_away and (self._last_served >= opened or now() >= opened + MIN_SOCKET_AGE)
                 level = logging.DEBUG if planned else logging.INFO
                 self.runner.log(level, "the connection to %s has ended: %s", address, closed)
-        except Exception as error:
-            self.runner.log(logging.ERROR, "%s has sent a malformed message", address, error=error)
         finally:
-            writer.cancel()
             pinger.cancel()
             self._disconnect()
             self._socket = None
@@ -427,16 +434,19 @@ class Link:
             self._order.record_failure(address, socket.host)
         return planned
 
-    async def _read(self, socket: Connection) -> None:
-        while True:
-            for answer in parse_message(await socket.recv(decode=False)):
+    def _read(self, address: str, message: bytes) -> None:
+        try:
+            for answer, attached in split_answers(message):
                 if call := self._in_flight.get(answer["id"]):
                     if not answer.get("more"):
                         del self._in_flight[call.id]
                     try:
-                        self._answered(call, answer)
+                        self._answered(call, answer, attached)
                     except Exception as error:
                         call.fail(malformed(call, error))
+        except Exception as error:
+            self.runner.log(logging.ERROR, "%s has sent a malformed message", address, error=error)
+            self._disconnect()
 
     def _send_again(self, error: Error | None) -> None:
         """Make the calls in flight ready for the next connection. A planned close has no `error`."""
@@ -469,23 +479,13 @@ class Link:
         if socket.received == received:
             self._disconnect_if(lambda: socket.received == received)
 
-    async def _write(self, socket: Connection) -> None:
-        while True:
-            if message := self._next_message():
-                try:
-                    await socket.send(message, text=True)
-                except ConnectionClosed:
-                    return
-            else:
-                self._work.clear()
-                await self._work.wait()
-
-    def _next_message(self) -> bytes:
+    def _next_message(self) -> list[bytes]:
         """Put all that is ready into one message, up to the gateway's limits."""
         items = [b'{"id":%d,"abandon":true}' % id for id in self._abandoned[:MAX_CALLS]]
         del self._abandoned[:MAX_CALLS]
+        values: list[bytes] = []
         room, time = MAX_BYTES, now()
-        while self._ready and len(items) < MAX_CALLS and len(self._ready[0].next_attempt()) <= room:
+        while self._ready and len(items) < MAX_CALLS and self._ready[0].next_attempt().size <= room:
             call = self._ready.popleft()
             if call.may_outlive_key(time):
                 call.fail(OutcomeUnknown(f"{call} may or may not have been applied, and it is too late to ask"))
@@ -493,17 +493,20 @@ class Link:
                 call.id, call.last_sent, call.first_sent = next(self._ids), time, min(call.first_sent, time)
                 call.silent_since = time
                 self._in_flight[call.id] = call
-                items.append(b'{"id":%d,%b' % (call.id, call.encoded))
-                room -= len(call.encoded)
-        return b"[%b]" % b",".join(items) if items else b""
+                items.append(b'{"id":%d,%b' % (call.id, call.encoded.fields))
+                values += call.encoded.values
+                room -= call.encoded.size
+        return join_calls(items, values) if items else []
 
-    def _answered(self, call: Call, answer: Json) -> None:
+    def _answered(self, call: Call, answer: Json, attached: memoryview) -> None:
         status, body = answer["status"], answer.get("body") or {}
         if call.answer.done():
             return
         if status < 500:
             self._last_served = now()
         if status < 400:
+            if call.attaches:
+                insert_values(body, attached)
             self._succeeded(call, body, more=bool(answer.get("more")))
             return
         call.interrupted()

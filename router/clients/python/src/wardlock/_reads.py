@@ -9,10 +9,10 @@ from ._types import Holder, Instance, parse_holders, parse_instance
 PAGE = 1000
 
 
-async def find(link: Link, path: str, absent: str) -> Json | None:
+async def find(link: Link, path: str, absent: str, *, attaches: bool = False) -> Json | None:
     """Read a document, or return `None` if the error has the code `absent`."""
     try:
-        return await link.send(Call("GET", path))
+        return await link.send(Call("GET", path, attaches=attaches))
     except Error as error:
         if error.code != absent:
             raise
@@ -43,6 +43,10 @@ def instance_path(service: str, id: str) -> str:
     return f"/services/{segment(service)}/instances/{segment(id)}"
 
 
+async def instance_documents(link: Link, service: str, **filters: Any) -> list[Json]:
+    documents, _ = await listing(link, f"/services/{segment(service)}", "instances", brief="true", **filters)
+    return documents
+
+
 async def instances(link: Link, service: str, **filters: Any) -> tuple[Instance, ...]:
-    documents, _ = await listing(link, f"/services/{segment(service)}", "instances", **filters)
-    return tuple(map(parse_instance, documents))
+    return tuple(map(parse_instance, await instance_documents(link, service, **filters)))

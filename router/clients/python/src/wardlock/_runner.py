@@ -223,7 +223,7 @@ class Runner:
                     "a finalizer or token function in the client's thread can only release and close", "reentry"
                 )
             self.post(job.start)
-            job.submitted = self.accepts(cleanup=cleanup) or job.task is not None
+            job.submitted = self.accepts(cleanup=cleanup) or job.started
         return job.submitted
 
     def _start(self) -> None:
@@ -275,7 +275,7 @@ class Runner:
 class _Job[T]:
     """One call of an operation."""
 
-    __slots__ = ("_caller", "_error", "_notify", "_result", "_runner", "_work", "done", "submitted", "task")
+    __slots__ = ("_caller", "_error", "_notify", "_result", "_runner", "_work", "done", "started", "submitted", "task")
     _result: T
 
     def __init__(
@@ -283,17 +283,18 @@ class _Job[T]:
     ) -> None:
         self._caller = Caller(threading.get_ident(), task, inside.get(), copy_context() if runner.hook else None)
         self._runner, self._work, self._notify = runner, work, notify
-        self.submitted = self.done = False
+        self.submitted = self.started = self.done = False
         self.task: asyncio.Task[None] | None = None
         self._error: BaseException | None = None
 
     def start(self) -> None:
-        self.task = self._runner.loop.create_task(self._run())
+        self.started = True
+        self.task = asyncio.Task(self._run(), loop=self._runner.loop, eager_start=True)  # It keeps invariant 1.
 
     def abandon(self) -> None:
         runner = self._runner
         if runner.started and not self._error and runner.accepts(cleanup=True):
-            runner.post(lambda: runner.loop.call_soon(self._cancel))  # `call_soon` keeps invariant 1.
+            runner.post(self._cancel)
 
     def outcome(self) -> T:
         if not self.submitted:
@@ -343,10 +344,14 @@ class Waiters:
 
     async def wait(self, end: float = math.inf) -> None:
         """Wait for the next `wake`, at most until the time `end`."""
-        self._futures.add(woken := asyncio.get_running_loop().create_future())
+        loop = asyncio.get_running_loop()
+        self._futures.add(woken := loop.create_future())
+        timer = None if end == math.inf else loop.call_later(end - now(), resolve, woken)
         try:
-            await asyncio.wait([woken], timeout=None if end == math.inf else end - now())
+            await woken
         finally:
+            if timer:
+                timer.cancel()
             self._futures.remove(woken)
 
     def wake(self) -> None:

@@ -1,13 +1,15 @@
 """The values under a prefix, read in one step: once, or with their updates for a cache (rule 8)."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
+from operator import itemgetter
 
 from ._errors import AuthError, Json
 from ._link import GIVE_UP, Call, Link, query
 from ._table import Table
-from ._values import Entry, copy_entry, parse_entry
+from ._values import Entry, Stored, new_entry
 
+PATH = "/config:snapshot"
 PATIENCE = 60 + GIVE_UP
 """The gateway takes up to a minute for the first answer of a large read."""
 
@@ -24,68 +26,81 @@ class Snapshot(dict[str, Entry]):
         self.token = token
 
 
-async def read_snapshot(link: Link, prefix: str, *, values: bool) -> Snapshot:
-    parts = _Parts(prefix=prefix, exact="true", values=None if values else "false")
-    last = await link.send(Call("GET", parts.path(), patience=PATIENCE, receiver=parts))
-    return Snapshot(parts.entries, last["token"])
+async def read_snapshot(link: Link, prefix: str) -> Snapshot:
+    parts = _Parts(query(PATH, prefix=prefix), lambda body: map(new_entry, _stored(body)))
+    last = await link.send(Call("GET", parts.path(), patience=PATIENCE, attaches=True, receiver=parts))
+    return Snapshot({entry.path: entry for entry in parts.items}, last["token"])
 
 
-class _Parts:
-    """Collects the answers that make up one state."""
+async def read_paths(link: Link, prefix: str) -> list[str]:
+    parts = _Parts[str](query(PATH, prefix=prefix, values="false"), itemgetter("paths"))
+    await link.send(Call("GET", parts.path(), patience=PATIENCE, receiver=parts))
+    return parts.items
 
-    def __init__(self, **parameters: str | None) -> None:
-        self._parameters = parameters
-        self.entries: dict[str, Entry] = {}
-        self.deleted: list[str] = []
 
-    def path(self, since: str | None = None) -> str:
-        return query("/config:snapshot", **self._parameters, since=since)
+def _stored(body: Json) -> Iterable[Stored]:
+    return zip(body["paths"], body["versions"], body["contentTypes"], body["values"], strict=True)
+
+
+class _Parts[T]:
+    """Collects the items of the answers that make up one state."""
+
+    def __init__(self, path: str, parse: Callable[[Json], Iterable[T]]) -> None:
+        self._path, self._parse = path, parse
+        self.items: list[T] = []
+
+    def path(self) -> str:
+        return self._path
 
     def receive(self, call: Call, body: Json) -> bool:
         if not call.flowing:  # An earlier attempt may have been cut off.
-            self.clear()
-        self.entries.update((document["path"], parse_entry(document)) for document in body["configs"])
-        self.deleted += body.get("deleted", ())
+            self.items.clear()
+        self.items += self._parse(body)
         return True
-
-    def clear(self) -> None:
-        self.entries, self.deleted = {}, []
 
 
 class ValueFollower:
     """Keeps a cache of values up to date. It applies each update as it arrives, so nothing queues up."""
 
-    hand_out = staticmethod(copy_entry)
+    hand_out = staticmethod(new_entry)
 
     def __init__(self, link: Link, prefix: str) -> None:
-        self.link, self.prefix, self.table = link, prefix, Table[Entry]()
-        self._parts = _Parts(prefix=prefix, exact="true", follow="true")
+        self.link, self.prefix, self.table = link, prefix, Table[Stored]()
+        self._entries: dict[str, Stored] = {}
+        self._deleted: list[str] = []
         self._token: str | None = None
         self._refusals = link.refusals
 
     async def follow(self) -> None:
         limit = 2 * PATIENCE if self.table.updates else None
+        call = Call("GET", self.path(), limit=limit, patience=PATIENCE, paced=False, attaches=True, receiver=self)
         try:
-            await self.link.send(Call("GET", self.path(), limit=limit, patience=PATIENCE, paced=False, receiver=self))
+            await self.link.send(call)
         except AuthError:
             self._token = None
             raise
         finally:
-            self._parts.clear()
+            self._drop_parts()
 
     def path(self) -> str:
         if self._refusals != self.link.refusals:  # The next credential may see other paths.
             self._refusals, self._token = self.link.refusals, None
-        return self._parts.path(self._token)
+        return query(PATH, prefix=self.prefix, follow="true", since=self._token)
 
     def receive(self, call: Call, body: Json) -> bool:
-        self._parts.receive(call, body)
+        if not call.flowing:  # An earlier attempt may have been cut off.
+            self._drop_parts()
+        self._entries.update(zip(body["paths"], _stored(body), strict=True))
+        self._deleted += body.get("deleted", ())
         if token := body.get("token"):
             if body.get("replace"):
-                self.table.replace(self._parts.entries)
+                self.table.replace(self._entries)
             else:
-                self.table.apply({**dict.fromkeys(self._parts.deleted), **self._parts.entries})
+                self.table.apply({**dict.fromkeys(self._deleted), **self._entries})
             self.table.confirm(call.complete_at(body))
-            self._parts.clear()
+            self._drop_parts()
             self._token, call.deadline = token, math.inf
         return True
+
+    def _drop_parts(self) -> None:
+        self._entries, self._deleted = {}, []

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from . import _reads
 from ._errors import Json
-from ._link import Call, Link, query, segment
+from ._link import Call, Link, query
 from ._types import Holder, Instance, Kind, parse_holders, parse_instance
 
 LISTED_HOLDERS = 8
@@ -77,7 +77,7 @@ Instances = State[tuple[Instance, ...]]
 
 
 async def _read_service(link: Link, service: str) -> Instances | None:
-    documents, _ = await _reads.listing(link, f"/services/{segment(service)}", "instances")
+    documents = await _reads.instance_documents(link, service)
     return _service_state((parse_instance(document), document["revision"]) for document in documents)
 
 

@@ -27,8 +27,8 @@ class Table[T]:
     def copy(self) -> dict[str, T]:
         return _present(self._entries.copy())
 
-    def replace(self, entries: Mapping[str, T | None]) -> None:
-        self._entries = {**_present(entries)}
+    def replace(self, entries: dict[str, T]) -> None:
+        self._entries = {**entries}
         self._updated()
 
     def apply(self, changes: dict[str, T | None]) -> None:

@@ -1,11 +1,12 @@
 """The data that calls return, and its conversion from the API's documents."""
 
+import base64
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, NoReturn
+from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from ._errors import Json
-from ._values import LazyValue, parse_data, with_data
+from ._values import LazyValue, with_data
 
 Mode = Literal["exclusive", "shared", "intent-shared", "intent-exclusive", "shared-intent-exclusive"]
 """The mode of a lock. The intent modes belong to hierarchies; a semaphore is requested by its `permits`."""
@@ -25,6 +26,9 @@ class Metadata(dict[str, str]):
 
     def __reduce__(self) -> tuple[type, tuple[dict[str, str]]]:
         return Metadata, (dict(self),)
+
+
+_NO_METADATA = Metadata()
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +62,28 @@ class Instance:
     metadata: Mapping[str, str]
 
 
+class _LazyFields(LazyValue):
+    """The base of an event with a value. Its `fields` are JSON, so they have the value as text, from the first use."""
+
+    __slots__ = ("_document",)
+
+    if not TYPE_CHECKING:  # A type checker would accept any attribute.
+
+        def __getattr__(self, name: str) -> Any:
+            if name == "fields":
+                object.__setattr__(self, name, self._document | _exact_form(self.data))
+            return super().__getattr__(name)
+
+
+def _exact_form(data: bytes) -> Json:
+    try:
+        return {"value": data.decode(), "encoding": "text"}
+    except UnicodeDecodeError:
+        return {"value": base64.b64encode(data).decode(), "encoding": "base64"}
+
+
 @dataclass(frozen=True, slots=True)
-class Event(LazyValue):
+class Event(_LazyFields):
     """A change that a watch reports.
 
     Attributes:
@@ -94,14 +118,15 @@ def parse_holders(lock: Json) -> tuple[Holder, ...]:
 
 
 def parse_instance(document: Json) -> Instance:
+    """A brief list leaves out the fields that have their defaults."""
     return Instance(
-        id=document["instanceId"],
-        address=document["address"],
-        port=document["port"],
-        health=document["health"],
-        weight=document["weight"],
-        tags=tuple(document["tags"]),
-        metadata=Metadata(document["metadata"]),
+        document["instanceId"],
+        document["address"],
+        document["port"],
+        document.get("health", "passing"),
+        document.get("weight", 1),
+        tuple(document.get("tags", ())),
+        Metadata(metadata) if (metadata := document.get("metadata")) else _NO_METADATA,
     )
 
 
@@ -116,4 +141,7 @@ def parse_event(document: Json) -> Event:
         fields=document,
         content_type=document.get("contentType"),
     )
-    return with_data(event, parse_data(document))
+    if (data := document.get("value")) is not None:
+        object.__setattr__(event, "_document", document)
+        object.__delattr__(event, "fields")
+    return with_data(event, data)

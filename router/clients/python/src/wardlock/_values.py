@@ -1,15 +1,15 @@
 """Configuration values: their exact bytes, what those mean in Python, and their form in a call."""
 
-import base64
 import contextlib
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ._errors import Json
-from ._json import check_value, encode, parse_value
+from ._json import dump_value, parse_value
 
 TEXT = "text/plain; charset=utf-8"
 BYTES = "application/octet-stream"
+JSON = "application/json"
 
 Buffer = bytes | bytearray | memoryview
 
@@ -61,54 +61,42 @@ class Entry(LazyValue):
     data: bytes | None = field(default=None, init=False, repr=False, compare=False)
 
 
+Stored = tuple[str, int, str | None, bytes | None]
+"""The path, version, content type and data of an entry. It is cheaper to make, and nobody can change it."""
+
+
+def new_entry(stored: Stored) -> Entry:
+    path, version, content_type, data = stored
+    return with_data(Entry(path, None, version, content_type), data)
+
+
 def parse_entry(document: Json) -> Entry:
-    entry = Entry(document["path"], None, document["version"], document.get("contentType"))
-    return with_data(entry, parse_data(document))
-
-
-def copy_entry(entry: Entry) -> Entry:
-    """Return an entry that shares nothing that can be changed."""
-    return with_data(Entry(entry.path, None, entry.version, entry.content_type), entry.data)
-
-
-def parse_data(document: Json) -> bytes | None:
-    """Return the bytes of a value in the exact form, if the document has one."""
-    text: str | None = document.get("value")
-    if text is None:
-        return None
-    return base64.b64decode(text) if document["encoding"] == "base64" else text.encode()
+    return new_entry((document["path"], document["version"], document.get("contentType"), document.get("value")))
 
 
 def encode_put(value: object, content_type: str | None) -> Json:
     """Return the fields that store a value. Bytes say nothing about their type, so they keep that of their path."""
+    fields = encode_value(value, content_type, as_document=False)
     if isinstance(value, Buffer) and not content_type:
-        return {**encode_value(value, None), "keepType": True}
-    return encode_value(value, content_type)
+        fields["keepType"] = True
+    return fields
 
 
-def encode_value(value: object, content_type: str | None) -> Json:
-    """Return the fields that stand for a value. Only JSON has no `encoding`, so its white space does not count."""
+def encode_value(value: object, content_type: str | None, *, as_document: bool) -> Json:
+    """Return the fields that stand for a value. Only JSON `as_document` is not `bytes`: its white space is ignored."""
     if isinstance(value, Entry):
-        return encode_value(value.value if value.data is None else value.data, content_type or value.content_type)
+        content_type = content_type or value.content_type
+        value = value.value if value.data is None else value.data
     if isinstance(value, Buffer):
-        return _encode_data(bytes(value), content_type or BYTES)
+        return {"value": bytes(value), "contentType": content_type or BYTES}
     if not _is_json(content_type):
         if value is None:
             raise ValueError("None cannot be stored: delete the path instead, or name the content type of JSON")
         if isinstance(value, str):
-            return _encode_data(value.encode(), content_type or TEXT)
-    check_value(value)
-    return {"value": value, "contentType": content_type or "application/json"}
-
-
-def _encode_data(data: bytes, content_type: str) -> Json:
-    """Choose the shorter encoding, because the size of a call is limited."""
-    in_base64 = base64.b64encode(data).decode()
-    with contextlib.suppress(UnicodeDecodeError):
-        text = data.decode()
-        if len(encode(text).encode()) <= len(in_base64) + len('""'):
-            return {"value": text, "contentType": content_type, "encoding": "text"}
-    return {"value": in_base64, "contentType": content_type, "encoding": "base64"}
+            return {"value": value.encode(), "contentType": content_type or TEXT}
+    data, content_type = dump_value(value), content_type or JSON
+    # With any other type, the gateway must see the document to refuse it.
+    return {"value": value if as_document or not _is_json(content_type) else data, "contentType": content_type}
 
 
 def _interpret(data: bytes, content_type: str | None) -> Any:
@@ -123,7 +111,7 @@ def _interpret(data: bytes, content_type: str | None) -> Any:
 
 def _is_json(content_type: str | None) -> bool:
     essence = _essence(content_type)
-    return essence == "application/json" or essence.endswith("+json")
+    return essence == JSON or essence.endswith("+json")
 
 
 def _essence(content_type: str | None) -> str:

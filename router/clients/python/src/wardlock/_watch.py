@@ -26,15 +26,13 @@ class Watch(Closing, Resource):
     def __init__(self, link: Link, selection: Json, since: str | None, client: object = None) -> None:
         self._client = client  # A client that is collected closes itself.
         self._runner, self._feed = link.runner, Feed(link, selection, since)
-        self._page: deque[Event | Error] = deque()
-        self._since = self._next = since or ""
+        self._page = _OpenPage(since or "")
         self._closed = False
 
     @property
     def token(self) -> str:
         """The watch token to pass as `since` to a later watch. That may repeat some events, but skips none."""
-        upcoming = self._next
-        return self._since if self._page else upcoming
+        return self._page.token()
 
     @operation
     async def wait(self, timeout: Duration | None = None) -> bool:
@@ -46,10 +44,10 @@ class Watch(Closing, Resource):
         end = now() + seconds("timeout", timeout)
         while not self._closed:
             self._runner.check()
-            if self._page:
+            if self._page.items:
                 break
             if page := self._feed.poll():
-                self._turn_to(page)
+                self._page.turn_to(page)
             elif now() >= end:
                 return False
             else:
@@ -69,7 +67,7 @@ class Watch(Closing, Resource):
         return self
 
     def __next__(self) -> Event:
-        if not self._page:
+        if not self._page.items:
             self.wait()
         return self._take(StopIteration)
 
@@ -77,7 +75,7 @@ class Watch(Closing, Resource):
         return self
 
     async def __anext__(self) -> Event:
-        if not self._page:
+        if not self._page.items:
             await self.wait.aio()
         return self._take(StopAsyncIteration)
 
@@ -85,17 +83,18 @@ class Watch(Closing, Resource):
         if self._closed:
             raise stop
         self._runner.check()
-        if isinstance(item := self._page.popleft(), Error):
+        if isinstance(item := self._page.items.popleft(), Error):
             raise item
         return item
 
     async def _open(self) -> Self:
-        if not self._next:
+        if not self.token:
             try:
-                self._turn_to(await self._feed.next_page())
+                self._page.turn_to(await self._feed.next_page())
             except BaseException:
                 self._discard()
                 raise
+        self._feed.offer = self._page.offer
         return self
 
     def _discard(self) -> None:
@@ -103,11 +102,32 @@ class Watch(Closing, Resource):
         if not self._runner.closed:
             self._feed.stop()
 
-    def _turn_to(self, page: Page) -> None:
+
+class _OpenPage:
+    """The page from which the consumer takes events in its own thread, and which the I/O thread turns.
+
+    It does not refer to its `Watch`, so that the feed does not keep a dropped watch alive.
+    """
+
+    def __init__(self, since: str) -> None:
+        self.items: deque[Event | Error] = deque()
+        self._since = self._next = since
+
+    def token(self) -> str:
+        upcoming = self._next
+        return self._since if self.items else upcoming
+
+    def offer(self, page: Page) -> bool:
+        """Turn to the page if this one is used up. That saves the consumer a round trip to the I/O thread."""
+        if is_used_up := not self.items:
+            self.turn_to(page)
+        return is_used_up
+
+    def turn_to(self, page: Page) -> None:
         self._since = self._next
-        self._page.extend([_parse(event) for event in page.events])
+        self.items.extend([_parse(event) for event in page.events])
         if page.error and not isinstance(page.error, Unavailable):
-            self._page.append(page.error)
+            self.items.append(page.error)
         self._next = page.next or self._next
 
 

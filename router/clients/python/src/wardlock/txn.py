@@ -64,7 +64,7 @@ def equals(path: str, value: object, content_type: str | None = None) -> Compari
     In JSON, white space does not count, but the order of keys and the spelling of numbers and escapes do. So to
     compare with a value that you have read, pass its `Entry`.
     """
-    return Comparison({"path": path, **encode_value(value, content_type)})
+    return Comparison({"path": path, **encode_value(value, content_type, as_document=True)})
 
 
 def held(guard: Lock | Leadership) -> Comparison:

@@ -1,0 +1,76 @@
+"""An open WebSocket, which works with callbacks.
+
+The library's `send` and `recv` each need a task that is woken for every message, and `recv` copies the message.
+"""
+
+import asyncio
+import ssl
+from collections.abc import Callable
+from typing import Any, cast
+
+from websockets.asyncio.client import ClientConnection
+from websockets.frames import DATA_OPCODES, Frame
+from websockets.protocol import Event, State
+
+from ._frame import write_frame
+
+CLOSE_TIMEOUT = 0.2
+READ_BYTES = 256 << 10
+
+
+class Connection(ClientConnection, asyncio.BufferedProtocol):
+    """A WebSocket that asks for the next message when it can write, and hands over each message as it arrives."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.host = ""
+        self.received = 0
+        """The number of bytes."""
+        self.on_message: Callable[[bytes], object] = lambda _: None
+        self.next_message: Callable[[], list[bytes]] = list
+        """It returns the pieces of a message, or none if there is nothing to send."""
+        self._buffer = memoryview(bytearray(READ_BYTES))
+        """Without it, asyncio maps and unmaps this much memory for each read."""
+        self._fragments: list[bytes] = []
+        self._will_write = False
+
+    def write_soon(self) -> None:
+        """Write in the loop's next turn, so that the calls of this turn share a message."""
+        if not self._will_write:
+            self._will_write = True
+            self.loop.call_soon(self._write)
+
+    def _write(self) -> None:
+        self._will_write = False
+        if self.state is not State.OPEN:  # The gateway should close the connection next.
+            self.loop.call_later(CLOSE_TIMEOUT, self.transport.abort)
+            return
+        while not (self.paused or self.transport.is_closing()) and (message := self.next_message()):
+            write_frame(self.transport, message)
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        self.write_soon()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.received += nbytes
+        self.data_received(cast(bytes, self._buffer[:nbytes]))  # The library copies it at once.
+
+    def process_event(self, event: Event) -> None:
+        if not (isinstance(event, Frame) and event.opcode in DATA_OPCODES):
+            super().process_event(event)
+            return
+        data = event.data
+        self._fragments.append(data.take_bytes() if isinstance(data, bytearray) else bytes(data))
+        if event.fin:
+            fragments, self._fragments = self._fragments, []
+            self.on_message(b"".join(fragments))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Keep the alert with which TLS 1.3 rejects a client certificate. It arrives in place of the response."""
+        super().connection_lost(exc)
+        if self.protocol.handshake_exc and isinstance(exc, ssl.SSLError):
+            self.protocol.handshake_exc = exc
