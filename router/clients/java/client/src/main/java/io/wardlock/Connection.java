@@ -132,7 +132,7 @@ final class Connection {
                 int opcode = received.opcode();
                 var payload = received.payload();
                 if (opcode == Frame.TEXT || opcode == Frame.BINARY) {
-                    var answers = Answer.readAll(payload, opcode == Frame.BINARY);
+                    var answers = new AnswerReader(payload, opcode == Frame.BINARY).readAll();
                     loop.takeTurn(() -> listener.onMessage(this, answers));
                 } else if (opcode == Frame.PING) {
                     var echo = new byte[payload.limit()];

@@ -208,8 +208,10 @@ final class Feed implements AutoCloseable {
                     own.result.complete(null);
                 } else if (!own.result.isDone()) {
                     parts.add(answer);
-                    Optional.ofNullable(Json.string(body, shape.tokenField()))
-                            .ifPresent(token -> keep(new Update(List.copyOf(parts), token, completeAt(body))));
+                    var token = Json.string(body, shape.tokenField());
+                    if (token != null) {
+                        keep(new Update(List.copyOf(parts), token, completeAt(body)));
+                    }
                 }
             }
         }
@@ -220,8 +222,11 @@ final class Feed implements AutoCloseable {
         }
 
         private void keep(Update update) {
+            long bytes = 0;
+            for (var part : parts) {
+                bytes += part.weight();
+            }
             parts.clear();
-            long bytes = update.parts().stream().mapToLong(Answer::weight).sum();
             kept.add(new Kept(update, bytes));
             keptBytes += bytes;
             since = update.token();

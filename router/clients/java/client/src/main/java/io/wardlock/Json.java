@@ -94,6 +94,11 @@ final class Json {
         }
     }
 
+    /** Begins to read a message of the gateway piece by piece. */
+    static JsonReader reader(String text) {
+        return new JsonReader(new StringReader(quoteValues(text)));
+    }
+
     /**
      * Hides stored JSON values from the parser; {@link #text} restores them. Only {@link Wardlock#call} reads them
      * in that form. Gson fails on deep nesting and on some long numbers, which would make a whole message unreadable.
