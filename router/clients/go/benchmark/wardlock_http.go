@@ -122,7 +122,7 @@ func (s wardlockHTTP) prepare(ctx context.Context, w workload) (operation, error
 					Port    int    `json:"port"`
 				} `json:"instances"`
 			}
-			err := s.api.get(ctx, "/services/"+w.name(0, 0)+"?brief=true&limit=1000", &service)
+			err := s.api.get(ctx, "/services/"+w.name(0, 0)+"?limit=1000", &service)
 			return expect(len(service.Instances), w.count, err)
 		}, nil
 	}
@@ -212,7 +212,7 @@ func (s wardlockHTTP) startCache(ctx context.Context, w workload, prefix string)
 
 // watch opens a stream of server-sent events, which ends with the context.
 func (s wardlockHTTP) watch(ctx context.Context, query string) (watcher, error) {
-	body, err := s.api.stream(ctx, http.MethodGet, "/watch?kind=config&exact=true&"+query, nil)
+	body, err := s.api.stream(ctx, http.MethodGet, "/watch?kind=config&"+query, nil)
 	lines := bufio.NewReader(body)
 	return func() ([]byte, error) {
 		for {
