@@ -1,5 +1,6 @@
 import { abortable, within } from "./abort.js";
 import type { Wardlock } from "./client.js";
+import { Deferred } from "./deferred.js";
 import { hasCode } from "./errors.js";
 import type { Feed, Sink, Update } from "./feed.js";
 import { checkOptions } from "./options.js";
@@ -21,7 +22,7 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
   readonly #closing = new AbortController();
   /** Each wakes a loop over `changes`. */
   readonly #waiters = new Set<() => void>();
-  readonly #entries = new Map<string, T>();
+  readonly #entries = new Map<string, T | Deferred<T>>();
   /** Counts the changes of the contents. */
   #version = 0;
   #currentAt = 0;
@@ -70,12 +71,13 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
   }
 
   get(name: string): T | undefined {
-    return this.#entries.get(name);
+    const entry = this.#entries.get(name);
+    return entry instanceof Deferred ? entry.entry() : entry;
   }
 
   /** Iterates over the names with their entries, in no particular order. Later changes do not affect the loop. */
   [Symbol.iterator](): IterableIterator<[string, T]> {
-    return [...this.#entries].values();
+    return Array.from(this.#entries.keys(), (name): [string, T] => [name, this.get(name) as T]).values();
   }
 
   /**
@@ -127,7 +129,7 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
   async #follow(feed: Feed<T>, onLoaded: () => void): Promise<void> {
     const { signal } = this.#closing;
     const sink: Sink<T> = {
-      entries: this.#entries,
+      entries: this,
       apply: (update) => {
         this.#apply(update);
         onLoaded();
@@ -150,6 +152,8 @@ export class Cache<T> implements Iterable<[string, T]>, Disposable {
     const isChanged = replaces || changes.some(([name, entry]) => entry !== this.#entries.get(name));
     if (replaces) this.#entries.clear();
     for (const [name, entry] of changes) {
+      const earlier = this.#entries.get(name);
+      if (earlier instanceof Deferred) earlier.drop();
       if (entry) this.#entries.set(name, entry);
       else this.#entries.delete(name);
     }

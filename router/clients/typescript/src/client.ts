@@ -113,7 +113,9 @@ export class Wardlock implements AsyncDisposable {
   async call<T = unknown>(method: Method, path: string, body?: object, options: CallOptions = {}): Promise<T> {
     checkOptions("call", options);
     if (method === "GET") return this.#transport.get(path, options);
-    if (!/^(\/api\/v1)?\/locks\/.+\/break$/.test(path)) return this.#transport.change(method, path, body, options);
+    if (!/^(\/api\/v1)?\/locks\/.+\/break$/.test(path)) {
+      return (await this.#transport.change<T>(method, path, { body }, options)).body;
+    }
     // The API cannot recognize a repeated break, which might hit the next holder.
     return (await this.#transport.send<T>({ ...options, method, path, body, retry: "once" })).body;
   }

@@ -1,12 +1,13 @@
+import { Attachments } from "./attached.js";
 import { Leadership } from "./elections.js";
 import { ignore } from "./errors.js";
 import type { Listing } from "./lists.js";
 import type { Lock } from "./locks.js";
 import { CALL_OPTIONS, checkOptions } from "./options.js";
 import { route, withQuery } from "./paths.js";
-import { readSnapshot } from "./snapshots.js";
+import { readListing, readSnapshot } from "./snapshots.js";
 import type { CallOptions, Transport } from "./transport.js";
-import { type Content, decode, type Encoded, encode, encodePut, type Value } from "./values.js";
+import { type Content, decode, type Encoded, encodeComparison, encodePut, type Value } from "./values.js";
 
 /** The current version of a configuration path. */
 export interface ConfigEntry extends Content {
@@ -74,10 +75,19 @@ export class Config {
   }
 
   /** Returns the value with its version, or `undefined` if the path has none. */
-  async get(path: string, options?: CallOptions): Promise<ConfigEntry | undefined> {
+  async get(path: string, options: CallOptions = {}): Promise<ConfigEntry | undefined> {
     checkOptions("config.get", options);
-    const target = withQuery(route`/config/${path}`, { exact: true });
-    return this.#transport.get<Encoded<ConfigEntry>>(target, options).then(decode<ConfigEntry>, ignore("no-such-path"));
+    const { signal, timeout } = options;
+    const reply = await this.#transport
+      .send<Encoded<ConfigEntry>>({
+        method: "GET",
+        path: route`/config/${path}`,
+        attached: new Attachments(),
+        signal,
+        timeout,
+      })
+      .catch(ignore("no-such-path"));
+    return reply && decode<ConfigEntry>(reply.body, reply.attached);
   }
 
   /**
@@ -91,7 +101,7 @@ export class Config {
    */
   async snapshot(prefix = "", options?: CallOptions): Promise<Snapshot> {
     checkOptions("config.snapshot", options);
-    const { items, token } = await readSnapshot(this.#transport, { prefix, exact: true }, options);
+    const { items, token } = await readSnapshot(this.#transport, prefix, options);
     return { entries: new Map(items.map((entry) => [entry.path, entry])), token };
   }
 
@@ -106,21 +116,23 @@ export class Config {
    */
   async put(path: string, value: Value, options: WriteOptions & { contentType?: string } = {}): Promise<number> {
     checkOptions("config.put", options, [...CALL_OPTIONS, "expectedVersion", "contentType"]);
-    const body = encodePut({ expectedVersion: options.expectedVersion }, value, options.contentType);
-    return (await this.#transport.change<{ version: number }>("PUT", route`/config/${path}`, body, options)).version;
+    const attached = new Attachments();
+    const body = encodePut({ expectedVersion: options.expectedVersion }, value, options.contentType, attached);
+    const target = route`/config/${path}`;
+    return (await this.#transport.change<{ version: number }>("PUT", target, { body, attached }, options)).body.version;
   }
 
   /** Deletes a value, and tells whether there was one. */
   async delete(path: string, options: WriteOptions = {}): Promise<boolean> {
     checkOptions("config.delete", options, [...CALL_OPTIONS, "expectedVersion"]);
     const target = withQuery(route`/config/${path}`, { expectedVersion: options.expectedVersion });
-    return Boolean(await this.#transport.change("DELETE", target, undefined, options).catch(ignore("no-such-path")));
+    return Boolean(await this.#transport.change("DELETE", target, {}, options).catch(ignore("no-such-path")));
   }
 
   /** Lists the paths under a prefix in one step, without their values. The `timeout` is 120,000 by default. */
   list(prefix = "", options?: CallOptions): Promise<Listing<Omit<ConfigEntry, "value" | "bytes">>> {
     checkOptions("config.list", options);
-    return readSnapshot(this.#transport, { prefix, values: false }, options);
+    return readListing(this.#transport, prefix, options);
   }
 
   /**
@@ -139,22 +151,22 @@ export class Config {
     checkOptions("config.transaction", options);
     const { compare, success, failure } = transaction;
     type Done = { branch: string; results: Encoded<OperationResult>[] };
-    const body = `{"compare":${toList(compare)},"success":${toList(success)},"failure":${toList(failure)},"exact":true}`;
-    const { branch, results } = await this.#transport.change<Done>("POST", "/txn", body, options);
-    return { succeeded: branch === "success", results: results.map(decode<OperationResult>) };
+    const attached = new Attachments();
+    const toList = (items?: readonly (Comparison | Operation)[]) =>
+      `[${items?.map((item) => toDocument(item, attached)).join() ?? ""}]`;
+    const body = `{"compare":${toList(compare)},"success":${toList(success)},"failure":${toList(failure)}}`;
+    const reply = await this.#transport.change<Done>("POST", "/txn", { body, attached }, options);
+    const results = reply.body.results.map((result) => decode<OperationResult>(result, reply.attached));
+    return { succeeded: reply.body.branch === "success", results };
   }
 }
 
-function toList(items: readonly (Comparison | Operation)[] | undefined): string {
-  return `[${items?.map(toDocument).join() ?? ""}]`;
-}
-
-function toDocument(item: Comparison | Operation): string {
+function toDocument(item: Comparison | Operation, attached: Attachments): string {
   if ("held" in item) {
     const { name, token } = item.held;
     return JSON.stringify({ [item.held instanceof Leadership ? "election" : "lock"]: name, fencingToken: token });
   }
   if (!("value" in item)) return JSON.stringify(item);
   const { value, contentType, ...fields } = item;
-  return ("op" in item ? encodePut : encode)(fields, value, contentType);
+  return ("op" in item ? encodePut : encodeComparison)(fields, value, contentType, attached);
 }

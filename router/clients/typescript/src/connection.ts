@@ -1,4 +1,5 @@
 import type WebSocket from "ws";
+import { type Attachments, joinMessage, NO_BYTES, splitMessage } from "./attached.js";
 import { clearInterval, setImmediate, setInterval } from "./time.js";
 
 const MAX_CALLS = 1000;
@@ -16,6 +17,9 @@ const GOING_AWAY = 1001;
 /** Gets the calls that are in flight, and whether the gateway has closed the socket on purpose. */
 type BreakListener<Call> = (inFlight: Call[], goingAway: boolean) => void;
 
+/** Gets an answer with its attached bytes. */
+type AnswerListener<Call> = (call: Call, answer: Answer, attached: Buffer) => void;
+
 /** An answer to a call. */
 export interface Answer {
   id: number | null;
@@ -24,6 +28,8 @@ export interface Answer {
   /** The call stays in flight, and gets further answers. */
   more?: boolean;
   retryAfterMs?: number;
+  /** The number of its attached bytes. */
+  attached?: number;
 }
 
 /** Stands in for an answer that makes no sense, so that only its own call is retried. */
@@ -37,9 +43,11 @@ const MALFORMED: Answer = {
 export class Connection<Call> {
   readonly #socket: WebSocket;
   readonly #inFlight = new Map<number, Call>();
+  readonly #onAnswer: AnswerListener<Call>;
   readonly #onBreak: BreakListener<Call>;
   readonly #heartbeat: NodeJS.Timeout;
   #outbox: string[] = [];
+  #outboxValues: Buffer[] = [];
   #outboxLength = 0;
   #lastId = 0;
   #silentBeats = 0;
@@ -47,32 +55,21 @@ export class Connection<Call> {
   #unanswered = 0;
   #broken = false;
 
-  constructor(socket: WebSocket, onAnswer: (call: Call, answer: Answer) => void, onBreak: BreakListener<Call>) {
+  constructor(socket: WebSocket, onAnswer: AnswerListener<Call>, onBreak: BreakListener<Call>) {
     this.#socket = socket;
+    this.#onAnswer = onAnswer;
     this.#onBreak = onBreak;
     this.#heartbeat = setInterval(() => this.#beat(), HEARTBEAT_INTERVAL).unref();
     socket.on("close", (code) => this.drop(code === GOING_AWAY));
     socket.on("pong", () => this.#onLife());
-    socket.on("message", (data) => {
-      this.#onLife();
-      const answers = parseAnswers(data.toString());
-      if (!answers) return this.drop();
-      for (const answer of answers) {
-        const id = answer?.id ?? 0;
-        const call = this.#inFlight.get(id);
-        if (!call) continue;
-        const isSound = answer.status > 0 && answer.body;
-        if (!isSound || !answer.more) this.forget(id, answer.more === true);
-        onAnswer(call, isSound ? answer : MALFORMED);
-      }
-    });
+    socket.on("message", (data, isBinary) => this.#read(...splitMessage(data as Buffer, isBinary)));
   }
 
   /** Sends a call, given as a JSON object without `id`, and returns the id that it gets. */
-  send(call: Call, json: string): number {
+  send(call: Call, json: string, attached: Attachments | undefined): number {
     const id = ++this.#lastId;
     this.#inFlight.set(id, call);
-    this.#write(`{"id":${id},${json.slice(1)}`);
+    this.#write(`{"id":${id},${json.slice(1)}`, attached);
     return id;
   }
 
@@ -93,19 +90,44 @@ export class Connection<Call> {
     this.#onBreak(inFlight, goingAway);
   }
 
-  #write(item: string): void {
-    if (this.#outbox.length === MAX_CALLS || this.#outboxLength + item.length > MAX_LENGTH) this.flush();
+  #read(json: string, bytes: Buffer): void {
+    this.#onLife();
+    const answers = parseAnswers(json);
+    if (answers?.reduce((sum, answer) => sum + (answer?.attached ?? 0), 0) !== bytes.length) {
+      this.drop();
+      return;
+    }
+    let end = 0;
+    for (const answer of answers) {
+      const start = end;
+      end += answer?.attached ?? 0;
+      const id = answer?.id ?? 0;
+      const call = this.#inFlight.get(id);
+      if (!call) continue;
+      const isSound = answer.status > 0 && answer.body;
+      if (!isSound || !answer.more) this.forget(id, answer.more === true);
+      this.#onAnswer(call, isSound ? answer : MALFORMED, end > start ? bytes.subarray(start, end) : NO_BYTES);
+    }
+  }
+
+  #write(item: string, attached?: Attachments): void {
+    const length = item.length + (attached?.length ?? 0);
+    if (this.#outbox.length === MAX_CALLS || this.#outboxLength + length > MAX_LENGTH) this.flush();
     // All calls of this turn of the event loop travel together.
     if (this.#outbox.push(item) === 1) setImmediate(() => this.flush());
-    this.#outboxLength += item.length;
+    if (attached) for (const value of attached.values) this.#outboxValues.push(value);
+    this.#outboxLength += length;
     if (this.#unanswered === 0) this.#silentBeats = 0;
-    this.#unanswered += item.length;
+    this.#unanswered += length;
   }
 
   /** Writes the calls that are ready, without waiting for the end of this turn of the event loop. */
   flush(): void {
-    if (this.#outbox.length > 0 && !this.#broken) this.#socket.send(`[${this.#outbox.join()}]`);
+    if (this.#outbox.length > 0 && !this.#broken) {
+      this.#socket.send(joinMessage(`[${this.#outbox.join()}]`, this.#outboxValues));
+    }
     this.#outbox = [];
+    this.#outboxValues = [];
     this.#outboxLength = 0;
   }
 

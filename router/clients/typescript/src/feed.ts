@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { Deferred } from "./deferred.js";
 import { hasCode } from "./errors.js";
 import { freeze } from "./json.js";
 import { type Filter, Pages } from "./pages.js";
@@ -12,7 +13,7 @@ import { now } from "./time.js";
 import type { CallOptions, Transport } from "./transport.js";
 
 /** Names with their entries. `undefined` means that a name has none. */
-export type Changes<T> = [name: string, entry: T | undefined][];
+export type Changes<T> = [name: string, entry: T | Deferred<T> | undefined][];
 
 /** One step of a cache. All callers share its entries, so they are frozen. */
 export interface Update<T> {
@@ -23,9 +24,11 @@ export interface Update<T> {
   completeAt?: number;
 }
 
+export type Entries<T> = Pick<ReadonlyMap<string, T>, "get">;
+
 /** A cache, as its feed sees it. */
 export interface Sink<T> {
-  readonly entries: ReadonlyMap<string, T>;
+  readonly entries: Entries<T>;
   apply(update: Update<T>): void;
 }
 

@@ -132,7 +132,7 @@ export class Jobs {
 
 /** Has the cluster record the run. Fails with `skipped` if no run is due. */
 function startRun({ transport, name, lockId }: Runner, atLeast: number): Promise<unknown> {
-  return transport.change("POST", route`/jobs/${name}/start`, { lockId, atLeast: duration(atLeast) });
+  return transport.change("POST", route`/jobs/${name}/start`, { body: { lockId, atLeast: duration(atLeast) } });
 }
 
 function outcomeOf(lock: Lock, succeeded: boolean, took: number, atMost: number | undefined): RunOutcome {

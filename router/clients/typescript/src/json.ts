@@ -12,6 +12,7 @@ export type Json = string | number | bigint | boolean | null | readonly Json[] |
 
 const MARK = randomUUID();
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+const STRING_OR_SPACE = /("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g;
 
 /** The text of each parsed object or array, which also has its order of keys, its escapes and all digits. */
 const sources = new WeakMap<object, string>();
@@ -24,11 +25,15 @@ export function parse(text: string): Json {
   return value;
 }
 
-/** @internal Throws a `TypeError` for what JSON cannot hold. An unchanged result of `parse` gets its own text back. */
+/**
+ * @internal Throws a `TypeError` for what JSON cannot hold. An unchanged result of `parse` gets its own text back,
+ * without the white space.
+ */
 export function stringify(value: Json): string {
   const text = write(value);
   const source = isContainer(value) ? sources.get(value) : undefined;
-  return source !== undefined && (source === text || write(parse(source)) === text) ? source : text;
+  if (source === undefined || source === text || write(parse(source)) !== text) return text;
+  return source.replace(STRING_OR_SPACE, "$1");
 }
 
 /** @internal Freezes parsed JSON with all that it contains. A part that is already frozen costs nothing. */

@@ -328,7 +328,7 @@ export class Locks {
   /** Deletes the record of a job, so that it is due at once. That needs the right to break `NAME:once`. */
   async resetJob(name: string, options?: CallOptions): Promise<void> {
     checkOptions("locks.resetJob", options);
-    await this.#pool.transport.change("DELETE", route`/jobs/${name}`, undefined, options).catch(ignore("no-such-job"));
+    await this.#pool.transport.change("DELETE", route`/jobs/${name}`, {}, options).catch(ignore("no-such-job"));
   }
 
   /**

@@ -12,10 +12,10 @@ import { withQuery } from "./paths.js";
 import { type Confirmation, completeAt, openCall, type Stream } from "./stream.js";
 import { now } from "./time.js";
 import type { Transport } from "./transport.js";
-import type { Encoded } from "./values.js";
+import { decode, type Encoded } from "./values.js";
 import type { WatchEvent, WatchOptions } from "./watch.js";
 
-/** The limit of the pages that wait behind the first, as the length of their JSON. */
+/** The limit of the pages that wait behind the first, as the length of their JSON and their values. */
 const MAX_BACKLOG = 2 ** 20;
 /** A reader that takes nothing for this long may have dropped the watch, which must not stay open for ever. */
 const MAX_IDLE = 30_000;
@@ -30,7 +30,7 @@ interface PageDocument extends Confirmation {
 
 /** One or more pages in a row. */
 export interface Page {
-  events: Encoded<WatchEvent>[];
+  events: WatchEvent[];
   next: string;
   /** With `confirm`: the pages so far have every event that was complete at this time. */
   completeAt?: number;
@@ -69,6 +69,11 @@ export class Pages {
   /** Waits for a page, and returns all that have arrived, or nothing after `close`. It can go on after a failure. */
   async take(): Promise<Page | undefined> {
     await this.#arrival();
+    return this.poll();
+  }
+
+  /** Returns the pages that have arrived, without waiting for one. */
+  poll(): Page | undefined {
     const page = this.#kept;
     this.#kept = undefined;
     return page;
@@ -98,8 +103,8 @@ export class Pages {
     const call = new AbortController();
     const unsubscribe = onAbort(this.#signal, () => call.abort());
     const stream: Stream<PageDocument> = {
-      begin: () => withQuery("/watch", { ...this.#filter, exact: true, since: this.#token }),
-      onAnswer: (document, sentAt) => this.#keep(document, sentAt),
+      begin: () => withQuery("/watch", { ...this.#filter, since: this.#token }),
+      onAnswer: (document, attached, sentAt) => this.#keep(document, attached, sentAt),
     };
     this.#call = call;
     try {
@@ -112,9 +117,10 @@ export class Pages {
     this.#wake();
   }
 
-  #keep(document: PageDocument, sentAt: number): void {
-    const { events, next } = document;
-    if (this.#kept) this.#backlog += JSON.stringify(document).length;
+  #keep(document: PageDocument, attached: Buffer, sentAt: number): void {
+    const { next } = document;
+    const events = document.events.map((event) => decode<WatchEvent>(event, attached));
+    if (this.#kept) this.#backlog += JSON.stringify(document).length + attached.length;
     else {
       this.#kept = { events: [], next };
       this.#backlog = 0;

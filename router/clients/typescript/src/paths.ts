@@ -15,8 +15,10 @@ export function route(parts: TemplateStringsArray, ...names: string[]): string {
 
 /** Adds a query to a path. An array repeats its parameter, and `undefined` leaves it out. */
 export function withQuery(path: string, parameters: Record<string, Parameter>): string {
-  const pairs = Object.entries(parameters).flatMap(([key, values]) =>
-    [values ?? []].flat().map((value) => `${key}=${encodeURIComponent(value)}`),
-  );
+  const pairs: string[] = [];
+  for (const [key, values] of Object.entries(parameters)) {
+    if (values === undefined || values === null) continue;
+    for (const value of Array.isArray(values) ? values : [values]) pairs.push(`${key}=${encodeURIComponent(value)}`);
+  }
   return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
 }

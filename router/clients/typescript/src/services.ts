@@ -28,6 +28,18 @@ export interface Instance extends Required<InstanceSpec> {
   instanceId: string;
 }
 
+/** @internal An instance with the revision of its last change, by which a cache knows the events that are older. */
+export type Revised = Instance & { revision: number };
+
+/** @internal An instance as the API sends it. A brief list leaves out the fields that have their defaults. */
+export type Brief = InstanceSpec & Pick<Revised, "instanceId" | "revision">;
+
+/** @internal */
+export function toInstance(service: string, brief: Brief): Revised {
+  const { instanceId, address, port, tags = [], weight = 1, metadata = {}, health = "passing", revision } = brief;
+  return { service, instanceId, address, port, tags, weight, metadata, health, revision };
+}
+
 /** Service discovery. */
 export class Services {
   readonly #pool: Pool;
@@ -61,7 +73,10 @@ export class Services {
   ): Promise<Listing<Instance>> {
     checkOptions("services.instances", options, [...CALL_OPTIONS, "healthy", "tag"]);
     const { healthy, tag } = options;
-    return list(this.#pool.transport, route`/services/${service}`, "instances", { healthy, tag }, options);
+    const path = route`/services/${service}`;
+    const query = { healthy, tag, brief: true };
+    const { items, token } = await list<Brief>(this.#pool.transport, path, "instances", query, options);
+    return { items: items.map((instance) => toInstance(service, instance)), token };
   }
 
   /** Lists the services under a prefix, each with its number of instances and of healthy ones. */

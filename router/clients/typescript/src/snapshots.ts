@@ -7,13 +7,15 @@
  * @module
  */
 
+import { Attachments, compact, viewOf } from "./attached.js";
 import type { ConfigEntry } from "./config.js";
+import { Deferred } from "./deferred.js";
 import type { Changes, Feed, Sink } from "./feed.js";
 import type { Listing } from "./lists.js";
 import { withQuery } from "./paths.js";
 import { type Confirmation, completeAt, openCall, type Stream } from "./stream.js";
 import type { CallOptions, Transport } from "./transport.js";
-import { decode, decodeShared, type Encoded } from "./values.js";
+import { toEntry, toSharedEntry } from "./values.js";
 
 /** The default time for all values of a prefix to be read and to arrive. */
 export const LOAD_TIMEOUT = 120_000;
@@ -21,32 +23,54 @@ export const LOAD_TIMEOUT = 120_000;
 const MAX_READ_SILENCE = 70_000;
 const PATH = "/config:snapshot";
 
+type Listed = Omit<ConfigEntry, "value" | "bytes">;
+
+/** The first four lists are of equal length. The values follow each other in their order. */
 interface Part extends Confirmation {
-  configs: Encoded<ConfigEntry>[];
+  paths: string[];
+  versions: number[];
+  sizes: number[];
+  contentTypes: string[];
   deleted?: string[];
   token?: string;
   replace?: boolean;
 }
 
-/** Reads one state. Without `values`, its entries have none. */
-export async function readSnapshot(
+/** Reads one state. */
+export function readSnapshot(
   transport: Transport,
-  query: { prefix: string } & ({ exact: true } | { values: false }),
-  { signal, timeout = LOAD_TIMEOUT }: CallOptions = {},
+  prefix: string,
+  options?: CallOptions,
 ): Promise<Listing<ConfigEntry>> {
-  const path = withQuery(PATH, query);
-  let items: ConfigEntry[] = [];
+  return readParts(transport, prefix, options, (part, attached) => mapValues(part, attached, toEntry));
+}
+
+/** Reads one state, and drops its values. With `values=false`, the gateway would leave out the versions and types, too. */
+export function readListing(transport: Transport, prefix: string, options?: CallOptions): Promise<Listing<Listed>> {
+  return readParts(transport, prefix, options, listedIn);
+}
+
+async function readParts<T>(
+  transport: Transport,
+  prefix: string,
+  options: CallOptions | undefined,
+  itemsOf: (part: Part, attached: Buffer) => T[],
+): Promise<Listing<T>> {
+  const { signal, timeout = LOAD_TIMEOUT } = options ?? {};
+  const path = withQuery(PATH, { prefix });
+  let items: T[] = [];
   const stream: Stream<Part> = {
     firstSilence: MAX_READ_SILENCE,
     begin() {
       items = [];
       return path;
     },
-    onAnswer({ configs }) {
-      for (const document of configs) items.push(decode<ConfigEntry>(document));
+    onAnswer(part, attached) {
+      for (const item of itemsOf(part, attached)) items.push(item);
     },
   };
-  const { body } = await transport.send<{ token: string }>({ method: "GET", path, stream, signal, timeout });
+  const attached = new Attachments();
+  const { body } = await transport.send<{ token: string }>({ method: "GET", path, attached, stream, signal, timeout });
   return { items, token: body.token };
 }
 
@@ -67,10 +91,13 @@ export class ValueFeed implements Feed<ConfigEntry> {
       firstSilence: MAX_READ_SILENCE,
       begin: () => {
         changes = [];
-        return withQuery(PATH, { prefix: this.#prefix, exact: true, follow: true, since: this.#token });
+        return withQuery(PATH, { prefix: this.#prefix, follow: true, since: this.#token });
       },
-      onAnswer: (part, sentAt) => {
-        for (const document of part.configs) changes.push([document.path, decodeShared<ConfigEntry>(document)]);
+      onAnswer: (part, attached, sentAt) => {
+        const group: Deferred<ConfigEntry>[] = [];
+        mapValues(part, compact(attached), (listed, view) =>
+          changes.push([listed.path, new Deferred(group, () => toSharedEntry(listed, view))]),
+        );
         for (const path of part.deleted ?? []) changes.push([path, undefined]);
         if (part.token === undefined) return;
         sink.apply({ changes, replaces: part.replace, completeAt: completeAt(part, sentAt) });
@@ -84,4 +111,17 @@ export class ValueFeed implements Feed<ConfigEntry> {
     };
     await this.#transport.send(openCall(stream, signal));
   }
+}
+
+function listedIn({ paths, versions, contentTypes }: Part): Listed[] {
+  return paths.map((path, index) => ({ path, version: versions[index], contentType: contentTypes[index] }) as Listed);
+}
+
+function mapValues<T>(part: Part, attached: Buffer, make: (listed: Listed, view: Buffer) => T): T[] {
+  let offset = 0;
+  return listedIn(part).map((listed, index) => {
+    const view = viewOf(attached, [offset, part.sizes[index] as number]);
+    offset += view.length;
+    return make(listed, view);
+  });
 }

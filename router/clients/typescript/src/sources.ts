@@ -10,11 +10,11 @@
 import type { Wardlock } from "./client.js";
 import type { ConfigEntry } from "./config.js";
 import { ignore } from "./errors.js";
-import { type Changes, EventFeed, type Feed } from "./feed.js";
+import { type Changes, type Entries, EventFeed, type Feed } from "./feed.js";
 import type { LockInfo } from "./locks.js";
 import { withQuery } from "./paths.js";
 import { instancePath } from "./registration.js";
-import type { Instance } from "./services.js";
+import { type Brief, type Instance, type Revised, toInstance } from "./services.js";
 import { ValueFeed } from "./snapshots.js";
 import type { CallOptions, Transport } from "./transport.js";
 import type { WatchEvent } from "./watch.js";
@@ -40,7 +40,7 @@ export interface Source<T> {
   /** Returns all entries, and the token of their list. */
   load(prefix: string, options: CallOptions): Promise<[entries: Changes<T>, token: string]>;
   /** Returns the entries that a page of events has changed. */
-  update(entries: ReadonlyMap<string, T>, events: WatchEvent[], options: CallOptions): Promise<Changes<T>>;
+  update(entries: Entries<T>, events: WatchEvent[], options: CallOptions): Promise<Changes<T>>;
 }
 
 /** @internal */
@@ -102,9 +102,6 @@ function applyToLock(lock: LockInfo, events: WatchEvent[]): LockInfo | undefined
   return holders.length > SHOWN ? { ...lock, holders, holderCount: holders.length } : undefined;
 }
 
-/** An instance as the API sends it, with the revision of its last change. */
-type Revised = Instance & { revision: number };
-
 function serviceSource({ services }: Wardlock, transport: Transport): Source<readonly Instance[]> {
   const readLists = (names: string[], options: CallOptions): Promise<Changes<readonly Instance[]>> =>
     readEach(names, async (name) => [name, unlessEmpty((await services.instances(name, options)).items)]);
@@ -125,8 +122,9 @@ function serviceSource({ services }: Wardlock, transport: Transport): Source<rea
       const listed = [...drafts.values()].filter((draft) => draft.prefersList).map(({ service }) => service);
       const unread = patched.flatMap((draft) => [...draft.unread].map((id) => ({ draft, id })));
       await readEach(unread, async ({ draft, id }) => {
-        const read = transport.get<Revised>(instancePath(draft.service, id), options);
-        draft.set(id, await read.catch(ignore("no-such-instance")));
+        const read = transport.get<Brief>(instancePath(draft.service, id), options);
+        const instance = await read.catch(ignore("no-such-instance"));
+        draft.set(id, instance && toInstance(draft.service, instance));
       });
       const changes: Changes<readonly Instance[]> = patched.map((draft) => [draft.service, draft.entry()]);
       return [...changes, ...(await readLists(listed, options))];

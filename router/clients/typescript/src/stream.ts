@@ -7,6 +7,7 @@
  * @module
  */
 
+import { Attachments } from "./attached.js";
 import { now } from "./time.js";
 import type { Request } from "./transport.js";
 
@@ -19,8 +20,8 @@ export interface Stream<T = unknown> {
   readonly firstSilence?: number;
   /** Drops what an earlier attempt has left unfinished, and returns the path of the next. */
   begin(): string;
-  /** Takes each answer that is no error, with the time at which its attempt was sent. */
-  onAnswer(body: T, sentAt: number): void;
+  /** Takes each answer that is no error, with its bytes and the time at which its attempt was sent. */
+  onAnswer(body: T, attached: Buffer, sentAt: number): void;
   /** Hears of status 401 or 403. */
   onDenied?(): void;
 }
@@ -33,7 +34,8 @@ export interface Confirmation {
 /** Returns a call that stays open until the gateway or `signal` ends it. It does not keep the process alive. */
 export function openCall(stream: Stream, signal: AbortSignal): Request {
   const timeout = Number.POSITIVE_INFINITY;
-  return { method: "GET", path: stream.begin(), stream, signal, timeout, waits: true, background: true };
+  const attached = new Attachments();
+  return { method: "GET", path: stream.begin(), attached, stream, signal, timeout, waits: true, background: true };
 }
 
 /** Returns the time up to which the answers so far have every change, if this one tells it. */

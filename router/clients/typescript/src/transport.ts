@@ -12,6 +12,7 @@
 
 import { randomUUID } from "node:crypto";
 import { onAbort } from "./abort.js";
+import type { Attachments } from "./attached.js";
 import { type Answer, Connection } from "./connection.js";
 import { Dialer } from "./dial.js";
 import type { Ending } from "./ending.js";
@@ -68,6 +69,7 @@ export interface Request extends CallOptions {
   path: string;
   /** A string is the body's JSON. */
   body?: object | string;
+  attached?: Attachments;
   key?: string;
   /** Gets all answers of a call that has several. The call resolves with the last. */
   stream?: Stream;
@@ -94,6 +96,8 @@ export interface Request extends CallOptions {
 
 export interface Reply<T> {
   body: T;
+  /** The bytes that are attached to the answer. */
+  attached: Buffer;
   /** No attempt was sent before this time. */
   firstSentAt: number;
   /** The attempt that was answered was not sent before this time. */
@@ -168,13 +172,13 @@ export class Transport {
   }
 
   /** Makes a change once, by means of an idempotency key. */
-  async change<T>(
+  change<T>(
     method: Method,
     path: string,
-    body?: Request["body"],
+    { body, attached }: Pick<Request, "body" | "attached">,
     { signal, timeout }: CallOptions = {},
-  ): Promise<T> {
-    return (await this.send<T>({ method, path, body, key: randomUUID(), signal, timeout })).body;
+  ): Promise<Reply<T>> {
+    return this.send<T>({ method, path, body, attached, key: randomUUID(), signal, timeout });
   }
 
   /** Makes a call. `owner` is the signal of the session to which the call belongs. */
@@ -191,8 +195,9 @@ export class Transport {
       owner?.throwIfAborted();
       if (timeout === 0) throw this.timeoutError();
       const json = serialize(request);
+      const room = MAX_CALL_BYTES - (request.attached?.length ?? 0);
       // The gateway would close the socket, and do so again at each retry.
-      if (json.length > MAX_CALL_BYTES / 3 && Buffer.byteLength(json) > MAX_CALL_BYTES) {
+      if (json.length > room / 3 && Buffer.byteLength(json) > room) {
         throw new WardlockError("too-large", `${method} ${path} has more than 5 MiB`);
       }
 
@@ -215,7 +220,7 @@ export class Transport {
         retry: request.retry ?? (method === "GET" ? "harmless" : "change"),
         json,
         sessionId,
-        bytes: json.length + CALL_OVERHEAD_BYTES,
+        bytes: json.length + (request.attached?.length ?? 0) + CALL_OVERHEAD_BYTES,
         deadline: startedAt + timeout,
         sentAt: startedAt,
         resolve: (reply) => {
@@ -313,8 +318,12 @@ export class Transport {
     }
     call.sentAt = now();
     call.firstSentAt ??= call.sentAt;
-    const { method, stream, maxSilence } = call.request;
-    call.id = connection.send(call, stream ? serialize({ method, path: stream.begin() }) : call.json);
+    const { method, attached, stream, maxSilence } = call.request;
+    call.id = connection.send(
+      call,
+      stream ? serialize({ method, path: stream.begin(), attached }) : call.json,
+      attached,
+    );
     call.hasAnswer = false;
     if (stream) this.#limitSilence(call, stream.firstSilence ?? MAX_SILENCE);
     if (!maxSilence) return;
@@ -329,7 +338,7 @@ export class Transport {
     call.stopTimer = afterReading(limit, () => connection?.drop(), { background: true });
   }
 
-  #onAnswer(call: Call, { status, body, more, retryAfterMs }: Answer): void {
+  #onAnswer(call: Call, { status, body, more, retryAfterMs }: Answer, attached: Buffer): void {
     if (!more) call.id = undefined;
     // A refusal such as "held" is service, too.
     if (!this.#hasServed && status < 500 && status !== 401) {
@@ -338,7 +347,7 @@ export class Transport {
     }
     if (status === 401 || status === 403) call.request.stream?.onDenied?.();
     const retryable = [401, 503, 504].includes(status) || (retryAfterMs && call.retry === "persistent");
-    if (status < 400) this.#onSuccess(call, body, more);
+    if (status < 400) this.#onSuccess(call, body, attached, more);
     else if (retryable) this.#retry(call, status, fromProblem(body as Problem), retryAfterMs);
     // These refusals come before the check for a retry, so they say nothing of an earlier attempt.
     else if (status === 403 || status === 429) this.#giveUp(call, fromProblem(body as Problem));
@@ -348,7 +357,7 @@ export class Transport {
     } else call.reject(fromProblem(body as Problem));
   }
 
-  #onSuccess(call: Call, body: unknown, more: boolean | undefined): void {
+  #onSuccess(call: Call, body: unknown, attached: Buffer, more: boolean | undefined): void {
     const { request, sentAt, firstSentAt = sentAt } = call;
     if (more && request.stream) {
       call.hasAnswer = true;
@@ -358,11 +367,11 @@ export class Transport {
       call.reject(new TypeError(`${request.path} has several answers: use watch, cache or config.snapshot`));
     }
     try {
-      request.stream?.onAnswer(body, sentAt);
+      request.stream?.onAnswer(body, attached, sentAt);
     } catch (cause) {
       call.reject(new WardlockError("internal", `the answer to ${request.path} is malformed`, { cause }));
     }
-    if (!more) call.resolve({ body, firstSentAt, sentAt });
+    if (!more) call.resolve({ body, attached, firstSentAt, sentAt });
   }
 
   #retry(call: Call, status: number, error: WardlockError, retryAfterMs: number | undefined): void {
@@ -494,9 +503,11 @@ export class Transport {
   }
 }
 
-function serialize({ method, path, body, key }: Request): string {
-  if (typeof body !== "string") return JSON.stringify({ method, path, body, key });
-  return `${JSON.stringify({ method, path, key }).slice(0, -1)},"body":${body}}`;
+function serialize(request: Request): string {
+  const { method, path, body, key } = request;
+  const attached = request.attached?.length;
+  if (typeof body !== "string") return JSON.stringify({ method, path, body, key, attached });
+  return `${JSON.stringify({ method, path, key, attached }).slice(0, -1)},"body":${body}}`;
 }
 
 /** Tells whether the last attempt was a wait or a stream that the gateway had accepted, and so failed only now. */

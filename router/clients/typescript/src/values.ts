@@ -1,18 +1,16 @@
 /**
  * Converts between configuration values and the documents of the API.
  *
- * Values are read in the exact form, as a string with an encoding. So no stored value can make an answer unreadable.
+ * Values are attached to their documents as bytes. So no stored value can make an answer unreadable.
  *
  * @module
  */
 
-import { isUtf8 } from "node:buffer";
 import { inspect, types } from "node:util";
-import { freeze, type Json, parse, stringify } from "./json.js";
-
-const TEXT = "text/plain; charset=utf-8";
-const BYTES = "application/octet-stream";
-const JSON_TYPE = "application/json";
+import { type Attachments, type Span, viewOf } from "./attached.js";
+import { type Json, stringify } from "./json.js";
+import { guessType, isJson } from "./media.js";
+import { Stored } from "./stored.js";
 
 /**
  * A configuration value. Unless you name a type, a string is stored as `text/plain`, and anything else but bytes as
@@ -38,93 +36,95 @@ export interface Content {
 }
 
 /** @internal A document as the API sends it, where `T` has a value. */
-export type Encoded<T> = T extends unknown ? Omit<T, "value" | "bytes"> & Exact : never;
+export type Encoded<T> = T extends unknown ? Omit<T, "value" | "bytes"> & Attached : never;
 
-interface Exact {
-  value?: string;
-  encoding?: "text" | "base64";
+interface Typed {
   contentType?: string;
 }
 
+interface Attached extends Typed {
+  value?: Span;
+  encoding?: "attached";
+}
+
+const STORED = Symbol("stored");
+
+interface HasStored {
+  readonly [STORED]: Stored;
+}
+
+// All entries have the same accessors. With closures, each would have a shape of its own, which V8 is slow to make.
+const BYTES_PROPERTY = {
+  get(this: HasStored) {
+    return this[STORED].bytes();
+  },
+};
+const SHARED_VALUE_PROPERTY = {
+  enumerable: true,
+  get(this: HasStored) {
+    return this[STORED].sharedValue();
+  },
+};
+/** A log would show the getter in place of the value. */
+const INSPECT_PROPERTY = {
+  value(this: object) {
+    return { ...this };
+  },
+};
+
 /** @internal Returns the JSON of a put, with its further `fields`. */
-export function encodePut(fields: object, value: Value, contentType: string | undefined): string {
-  const keepType = (contentType === undefined && types.isUint8Array(value)) || undefined;
-  return encode({ ...fields, keepType }, value, contentType);
+export function encodePut(fields: object, value: Value, given: string | undefined, attached: Attachments): string {
+  const keepType = (given === undefined && types.isUint8Array(value)) || undefined;
+  const contentType = given === undefined ? guessType(value) : given;
+  const data = isJson(contentType) && !types.isUint8Array(value) ? stringify(value) : value;
+  return encode({ keepType, contentType, ...fields }, value, isVerbatim(data) ? attached.add(data) : undefined);
 }
 
-/** @internal Returns the JSON of a document with a value and further `fields`. */
-export function encode(fields: object, value: Value, contentType = guessType(value)): string {
+/** @internal Returns the JSON of a comparison. JSON stays in the document, because only there white space is ignored. */
+export function encodeComparison(
+  fields: object,
+  value: Value,
+  given: string | undefined,
+  attached: Attachments,
+): string {
+  const contentType = given === undefined ? guessType(value) : given;
+  const isAttached = isVerbatim(value) && !(typeof value === "string" && isJson(contentType));
+  return encode({ contentType, ...fields }, value, isAttached ? attached.add(value) : undefined);
+}
+
+/** @internal Gives a document its `value` and `bytes`, which are among `attached`. One without a value stays so. */
+export function decode<T>(document: Encoded<T>, attached: Buffer): T {
+  const { value: span, encoding: _, ...fields }: Attached = document;
+  if (span === undefined) return fields as T;
+  return toEntry(fields, viewOf(attached, span)) as T;
+}
+
+/** @internal Adds `value` and `bytes` to `fields`. `view` has the value within a message. */
+export function toEntry<Fields extends Typed>(fields: Fields, view: Buffer): Fields & Content {
+  const entry = withBytes(fields, view);
+  entry.value = entry[STORED].value();
+  return entry;
+}
+
+/** @internal Like {@link toEntry}, for an entry that many callers share. Its value is parsed at the first use. */
+export function toSharedEntry<Fields extends Typed>(fields: Fields, view: Buffer): Readonly<Fields & Content> {
+  Object.defineProperty(fields, "value", SHARED_VALUE_PROPERTY);
+  Object.defineProperty(fields, inspect.custom, INSPECT_PROPERTY);
+  return Object.freeze(withBytes(fields, view));
+}
+
+/** Half of a surrogate pair has no bytes. A string with one stays in the document, and the gateway refuses it. */
+function isVerbatim(value: Value): value is string | Uint8Array {
   // Under Jest, `instanceof` can miss the bytes that Node.js has made.
-  const isVerbatim = types.isUint8Array(value) || (typeof value === "string" && !isJson(contentType));
-  if (isVerbatim) return JSON.stringify({ ...fields, contentType, ...toExact(value) });
-  return `{"value":${stringify(value)},${JSON.stringify({ ...fields, contentType }).slice(1)}`;
+  return typeof value === "string" ? value.isWellFormed() : types.isUint8Array(value);
 }
 
-/** @internal Gives a document its `value` and `bytes`. One without a value stays so. */
-export function decode<T>(document: Encoded<T>): T {
-  const exact: Exact = document;
-  const { encoding: _, ...fields } = exact;
-  return (exact.value === undefined ? fields : withBytes({ ...fields, value: toValue(exact) }, exact)) as T;
+function encode(fields: object, value: Value, span: Span | undefined): string {
+  const json = span ? `[${span}],"encoding":"attached"` : stringify(value as Json);
+  return `{"value":${json},${JSON.stringify(fields).slice(1)}`;
 }
 
-/** @internal Like {@link decode}, for a result that many callers share. Its value is parsed at the first use. */
-export function decodeShared<T>(document: Encoded<T>): T {
-  const exact: Exact = document;
-  const { encoding: _, ...fields } = exact;
-  let parsed: Value | undefined;
-  const shared = {
-    ...fields,
-    get value(): Value {
-      if (parsed !== undefined) return parsed;
-      const value = toValue(exact);
-      // Bytes cannot be frozen, so each use gets its own.
-      if (!types.isUint8Array(value)) parsed = freeze(value);
-      return value;
-    },
-  };
-  // A log would show the getter in place of the value.
-  Object.defineProperty(shared, inspect.custom, { value: () => ({ ...shared }) });
-  return Object.freeze(withBytes(shared, exact)) as T;
-}
-
-function guessType(value: Value): string {
-  if (types.isUint8Array(value)) return BYTES;
-  return typeof value === "string" ? TEXT : JSON_TYPE;
-}
-
-function isJson(contentType: string): boolean {
-  return /^\s*(application\/json|[^/;]+\/[^;]+\+json)\s*(;|$)/i.test(contentType);
-}
-
-/** Chooses the shorter encoding. */
-function toExact(value: string | Uint8Array): Exact {
-  const bytes = Buffer.from(value);
-  if (isUtf8(bytes)) {
-    const text = bytes.toString();
-    // A string with half of a surrogate pair has no bytes. As text, the gateway refuses it.
-    if (typeof value === "string" && value !== text) return { value, encoding: "text" };
-    const textLength = Buffer.byteLength(JSON.stringify(text)) - '""'.length;
-    if (textLength <= 4 * Math.ceil(bytes.length / 3)) return { value: text, encoding: "text" };
-  }
-  return { value: bytes.toString("base64"), encoding: "base64" };
-}
-
-function toValue(exact: Exact): Value {
-  const { value = "", encoding, contentType = "" } = exact;
-  if (encoding === "base64" || contentType === BYTES) return toBytes(exact);
-  if (!isJson(contentType)) return value;
-  try {
-    return parse(value);
-  } catch {
-    // A string would pass for a JSON string, and get quotes when it is stored again.
-    return toBytes(exact);
-  }
-}
-
-function toBytes({ value = "", encoding }: Exact): Buffer {
-  return Buffer.from(value, encoding === "base64" ? "base64" : "utf8");
-}
-
-function withBytes(document: object, exact: Exact): object {
-  return Object.defineProperty(document, "bytes", { get: () => toBytes(exact) });
+function withBytes<Fields extends Typed>(fields: Fields, view: Buffer): Fields & Content & HasStored {
+  Object.defineProperty(fields, STORED, { value: new Stored(view, fields.contentType ?? "") });
+  return Object.defineProperty(fields, "bytes", BYTES_PROPERTY) as Fields & Content & HasStored;
 }

@@ -5,7 +5,7 @@ import { Pages } from "./pages.js";
 import type { Health } from "./services.js";
 import { keepingProcess } from "./time.js";
 import { DEFAULT_TIMEOUT, type Transport } from "./transport.js";
-import { type Content, decode } from "./values.js";
+import type { Content } from "./values.js";
 
 /** The kinds of names that you can watch. */
 export type Kind = "lock" | "election" | "config" | "service";
@@ -109,7 +109,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
       while (!this.#isClosed) {
         // The signal's reason may itself be an `unavailable`.
         signal?.throwIfAborted();
-        const page = await keepingProcess(this.#pages.take()).catch(ignore("unavailable"));
+        const page = this.#pages.poll() ?? (await keepingProcess(this.#pages.take()).catch(ignore("unavailable")));
         if (!page) continue;
         const { events, next } = page;
         if (events.length === 0) this.#token = next;
@@ -117,7 +117,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
           signal?.throwIfAborted();
           transport.throwIfClosed();
           if (event === events.at(-1)) this.#token = next;
-          yield decode<WatchEvent>(event);
+          yield event;
         }
       }
     } finally {

@@ -138,7 +138,7 @@ test("a malformed answer harms no other call", async (t) => {
   await Promise.all([client.config.get("a"), client.config.get("b")]);
   assert.deepEqual(
     messages.flat().map(({ path }) => path),
-    ["/config/a?exact=true", "/config/b?exact=true", "/config/a?exact=true"],
+    ["/config/a", "/config/b", "/config/a"],
   );
 });
 

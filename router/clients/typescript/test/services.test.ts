@@ -156,7 +156,7 @@ describe("a cache of services", () => {
   });
 
   test("ignores old events, and reads the list if a page names most instances", async (t) => {
-    const instance = (instanceId: string, revision: number) => ({ instanceId, revision, health: "passing" });
+    const instance = (instanceId: string, revision: number) => ({ instanceId, revision, ...spec });
     const event = (name: string, kind: string, instanceId: string, revision: number) => ({
       ...instance(instanceId, revision),
       ...{ kind: "service", name, event: kind, health: "critical" },
@@ -182,7 +182,8 @@ describe("a cache of services", () => {
     await using client = new Wardlock(url);
     using cache = await client.cache("service");
     await eventually(() => cache.get("new"));
-    assert.deepEqual(cache.get("old"), [instance("a", 9)]);
+    const defaults = { tags: [], weight: 1, metadata: {}, health: "passing" };
+    assert.deepEqual(cache.get("old"), [{ service: "old", ...instance("a", 9), ...defaults }]);
     assert.deepEqual(reads, ["/services", "/services/old", "/services/old/instances/gone", "/services/new"]);
   });
 });

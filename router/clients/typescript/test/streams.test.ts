@@ -3,14 +3,17 @@
 import assert from "node:assert/strict";
 import { describe, type TestContext, test } from "node:test";
 import { type Cache, type ConfigEntry, Wardlock } from "wardlock";
-import { eventually, mockGateway, problem } from "./support.js";
+import { eventually, type MockAnswer, mockGateway, problem, sendAnswers } from "./support.js";
+
+/** The body of an answer, with its attached bytes. */
+type Body = Record<string, unknown> & { bytes?: Buffer };
 
 interface OpenCall {
   id: number;
   query: URLSearchParams;
   /** Sends an answer that is not the last. */
-  part(body: object): void;
-  end(answer: object | undefined): void;
+  part(body: Body): void;
+  end(answer: MockAnswer): void;
   disconnect(code: number): void;
 }
 
@@ -19,8 +22,8 @@ async function connect(t: TestContext) {
   const gateway = await mockGateway(t, ({ id, path }, socket) => {
     if (path.startsWith("/config/")) return problem(404, "no-such-path");
     if (path.startsWith("/locks?")) return { status: 200, body: { locks: [], next: null, token: "listed" } };
-    const end = (answer: object | undefined) => socket.send(JSON.stringify([{ id, ...answer }]));
-    const part = (body: object) => end({ status: 200, more: true, body });
+    const end = (answer: MockAnswer) => sendAnswers(socket, [{ id, ...answer }]);
+    const part = (body: Body) => end({ ...success(body), more: true });
     calls.push({
       id,
       query: new URLSearchParams(path.split("?")[1]),
@@ -41,9 +44,26 @@ async function connect(t: TestContext) {
   return { ...gateway, client, calls, nextCall, settled };
 }
 
-const text = (value: string) => ({ value, encoding: "text", contentType: "text/plain" });
-const entry = (path: string, value: string) => ({ path, version: 1, ...text(value) });
-const put = (version: number, value: string) => ({ kind: "config", event: "put", name: "a", version, ...text(value) });
+function success({ bytes, ...body }: Body) {
+  return { status: 200, body, bytes };
+}
+
+function values(texts: Record<string, string>): Body {
+  const paths = Object.keys(texts);
+  return {
+    paths,
+    versions: paths.map(() => 1),
+    sizes: Object.values(texts).map(({ length }) => length),
+    contentTypes: paths.map(() => "text/plain"),
+    bytes: Buffer.from(Object.values(texts).join("")),
+  };
+}
+
+function put(version: number, length: number) {
+  const content = { value: [0, length], encoding: "attached", contentType: "text/plain" };
+  return { kind: "config", event: "put", name: "a", version, ...content };
+}
+
 const contents = (entries: Iterable<[string, ConfigEntry]>) => [...entries].map(([path, { value }]) => path + value);
 
 describe("a watch", { concurrency: true }, () => {
@@ -53,7 +73,11 @@ describe("a watch", { concurrency: true }, () => {
     const first = await nextCall();
     first.part({ events: [], next: "0" });
     await watch.ready;
-    const page = (version: number) => ({ events: [put(version, "x".repeat(200_000))], next: `${version}` });
+    const page = (version: number) => ({
+      events: [put(version, 200_000)],
+      next: `${version}`,
+      bytes: Buffer.alloc(200_000),
+    });
     for (let version = 1; version <= 20; version++) first.part(page(version));
     await eventually(() => abandoned.includes(first.id));
     await settled();
@@ -76,12 +100,12 @@ describe("a watch", { concurrency: true }, () => {
     const events = client.watch({ prefix: "", since: "0" })[Symbol.asyncIterator]();
     const next = events.next();
     const first = await nextCall();
-    first.part({ events: [put(1, "")], next: "1" });
+    first.part({ events: [put(1, 0)], next: "1" });
     first.disconnect(1001);
     assert.equal((await next).value.value, "");
     const second = await nextCall();
     assert.equal(second.query.get("since"), "1");
-    second.part({ events: [{ ...put(2, ""), value: undefined, encoding: undefined }], next: "2" });
+    second.part({ events: [{ ...put(2, 0), value: undefined, encoding: undefined }], next: "2" });
     second.end(problem(410, "compacted"));
     const { version, value, bytes } = (await events.next()).value;
     assert.deepEqual([version, value, bytes], [2, undefined, undefined]);
@@ -110,11 +134,11 @@ test("a snapshot that is cut off starts again", async (t) => {
   const { client, nextCall } = await connect(t);
   const snapshot = client.config.snapshot();
   const first = await nextCall();
-  first.part({ configs: [entry("a", "1")] });
+  first.part(values({ a: "1" }));
   first.disconnect(1011);
   const second = await nextCall();
-  second.part({ configs: [entry("b", "2")] });
-  second.end({ status: 200, body: { configs: [entry("c", "2")], token: "t" } });
+  second.part(values({ b: "2" }));
+  second.end(success({ ...values({ c: "2" }), token: "t" }));
   const { entries, token } = await snapshot;
   assert.deepEqual([contents(entries), token], [["b2", "c2"], "t"]);
 });
@@ -124,7 +148,7 @@ describe("a cache of values", { concurrency: true }, () => {
     const gateway = await connect(t);
     const opening = gateway.client.cache("config");
     const call = await gateway.nextCall();
-    call.part({ configs: [entry("a", "1"), entry("b", "1")], token: "1", replace: true, completeAfterMs: 0 });
+    call.part({ ...values({ a: "1", b: "1" }), token: "1", replace: true, completeAfterMs: 0 });
     const cache: Cache<ConfigEntry> = await opening;
     return { ...gateway, call, cache };
   }
@@ -132,14 +156,14 @@ describe("a cache of values", { concurrency: true }, () => {
   test("drops an update that is cut off, and shows no half of one", async (t) => {
     const { cache, call, nextCall, settled } = await open(t);
     const earlier = cache[Symbol.iterator]();
-    call.part({ configs: [entry("lost", "2")] });
+    call.part(values({ lost: "2" }));
     call.disconnect(1011);
     const second = await nextCall();
     assert.equal(second.query.get("since"), "1");
-    second.part({ configs: [entry("a", "2")] });
+    second.part(values({ a: "2" }));
     await settled();
     assert.deepEqual(contents(cache), ["a1", "b1"]);
-    second.part({ configs: [], deleted: ["b"], token: "2" });
+    second.part({ ...values({}), deleted: ["b"], token: "2" });
     await settled();
     assert.deepEqual([contents(cache), contents(earlier)], [["a2"], ["a1", "b1"]]);
   });
@@ -149,7 +173,7 @@ describe("a cache of values", { concurrency: true }, () => {
     const changes = cache.changes();
     await changes.next();
     const next = changes.next();
-    call.part({ configs: [], token: "2", completeAfterMs: 3_600_000 });
+    call.part({ ...values({}), token: "2", completeAfterMs: 3_600_000 });
     await settled();
     assert(cache.age >= 0);
     cache.close();
@@ -159,13 +183,13 @@ describe("a cache of values", { concurrency: true }, () => {
 
   test("continues when its call ends, but loads anew after a refused credential", async (t) => {
     const { cache, call, nextCall } = await open(t);
-    call.end({ status: 200, body: { configs: [], token: "2" } });
+    call.end(success({ ...values({}), token: "2" }));
     const second = await nextCall();
     assert.equal(second.query.get("since"), "2");
     second.end(problem(401, "credential-expired"));
     const third = await nextCall();
     assert.equal(third.query.get("since"), null);
-    third.part({ configs: [entry("c", "3")], token: "3", replace: true });
+    third.part({ ...values({ c: "3" }), token: "3", replace: true });
     await eventually(() => cache.get("c"));
     assert.deepEqual(contents(cache), ["c3"]);
   });

@@ -100,9 +100,30 @@ export interface MockCall {
   path: string;
   key?: string;
   body?: Record<string, unknown>;
+  attached?: number;
+  /** Its attached bytes. */
+  bytes: Buffer;
 }
 
-type MockAnswer = { status: number; body: object; more?: boolean } | undefined;
+/** `bytes` are attached to the answer. */
+export type MockAnswer = { status: number; body: object; more?: boolean; bytes?: Buffer } | undefined;
+
+/** Sends answers in one message. */
+export function sendAnswers(socket: WebSocket, answers: ({ id: number } & Partial<MockAnswer>)[]): void {
+  const json = JSON.stringify(answers.map(({ bytes, ...rest }) => ({ ...rest, attached: bytes?.length || undefined })));
+  const attached = Buffer.concat(answers.flatMap(({ bytes }) => bytes ?? []));
+  socket.send(attached.length > 0 ? Buffer.concat([Buffer.from(`${json}\0`), attached]) : json);
+}
+
+function readCalls(message: Buffer): (MockCall & { abandon?: boolean })[] {
+  const end = message.includes(0) ? message.indexOf(0) : message.length;
+  let rest = message.subarray(end + 1);
+  return JSON.parse(message.toString("utf8", 0, end)).map((call: MockCall) => {
+    const bytes = rest.subarray(0, call.attached ?? 0);
+    rest = rest.subarray(bytes.length);
+    return { ...call, bytes };
+  });
+}
 
 export function problem(status: number, code: string): MockAnswer {
   return { status, body: { status, code, title: "Refused", detail: code } };
@@ -119,12 +140,15 @@ export async function mockGateway(t: TestContext, answer: (call: MockCall, socke
     tokens.push(request.headers.authorization);
     agents.push(request.headers["user-agent"]);
     socket.on("message", (data) => {
-      const items: (MockCall & { abandon?: boolean })[] = JSON.parse(data.toString());
+      const items = readCalls(data as Buffer);
       abandoned.push(...items.filter(({ abandon }) => abandon).map(({ id }) => id));
       const calls = items.filter(({ path }) => path);
       messages.push(calls);
       const answers = calls.map((call) => ({ id: call.id, ...answer(call, socket) }));
-      socket.send(JSON.stringify(answers.filter(({ status }) => status)));
+      sendAnswers(
+        socket,
+        answers.filter(({ status }) => status),
+      );
     });
   });
   t.after(() => {

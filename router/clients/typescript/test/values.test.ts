@@ -1,11 +1,11 @@
 // A value comes back as it was stored.
 
 import assert from "node:assert/strict";
-import { after, test } from "node:test";
+import { after, describe, test } from "node:test";
 import { inspect } from "node:util";
 import { type ConfigEntry, type Value, Wardlock } from "wardlock";
 import { startCluster } from "wardlock/testing";
-import { mockGateway } from "./support.js";
+import { mockGateway, runNode, sendAnswers, withClient } from "./support.js";
 
 const cluster = await startCluster({ args: ["--shards", "2"] });
 const client = new Wardlock(cluster.url);
@@ -87,14 +87,97 @@ test("bytes keep the type of their path, and a string is text", async () => {
   assert.equal((await read("typed")).value, "[4]");
 });
 
-test("a value is sent in the shorter encoding", async (t) => {
+test("JSON that is put again loses only the white space between its tokens", async () => {
+  await config.put("compact", (await storeJson("compact", '{ "b": 1.0,\n "a": " \\" " }')).value);
+  assert.equal(`${(await read("compact")).bytes}`, '{"b":1.0,"a":" \\" "}');
+});
+
+test("each value is attached to its own call, as it was when the call was made", async (t) => {
   const { url, messages } = await mockGateway(t, () => ({ status: 200, body: { version: 1 } }));
   await using mocked = new Wardlock(url);
-  for (const value of [Buffer.from("text"), "\0\0\0", Uint8Array.of(255)]) await mocked.config.put("a", value);
+  const reused = Buffer.from("bytes");
+  const puts = [reused, "\0ü", "", { a: 1 }].map((value) => mocked.config.put("a", value));
+  reused.fill(0);
+  await Promise.all(puts);
   assert.deepEqual(
-    messages.flat().map(({ body }) => body?.encoding),
-    ["text", "base64", "base64"],
+    messages[0]?.map(({ body, bytes }) => [body?.value, `${bytes}`]),
+    [
+      [[0, 5], "bytes"],
+      [[0, 3], "\0ü"],
+      [[0, 0], ""],
+      [[0, 7], '{"a":1}'],
+    ],
   );
+});
+
+test("an answer to a call that was given up does not shift the bytes of the others", async (t) => {
+  const { url } = await mockGateway(t, ({ id }, socket) => {
+    const body = { value: [1, 2], encoding: "attached", contentType: "text/plain" };
+    const answer = (id: number, text: string) => ({ id, status: 200, body, bytes: Buffer.from(text) });
+    sendAnswers(socket, [answer(id + 1, "late"), answer(id, "-ok-")]);
+    return undefined;
+  });
+  await using mocked = new Wardlock(url);
+  assert.equal((await mocked.config.get("a"))?.value, "ok");
+});
+
+test("a value that is cut off is an error", async (t) => {
+  const body = { value: [0, 5], encoding: "attached", contentType: "text/plain" };
+  const { url } = await mockGateway(t, () => ({ status: 200, body, bytes: Buffer.from("cut") }));
+  await using mocked = new Wardlock(url);
+  await assert.rejects(mocked.config.get("a"), { code: "internal" });
+});
+
+test("bytes that were read share their memory with nothing", async () => {
+  const stored = [Buffer.of(1), Buffer.alloc(100, 2), Buffer.alloc(300_000, 3)];
+  const puts = stored.map((value, index) => ({ op: "put", path: `own/${index}`, value }) as const);
+  await config.transaction({ success: puts });
+  const { results } = await config.transaction({ success: puts.map(({ path }) => ({ op: "get", path })) });
+  const { entries } = await config.snapshot("own/");
+  for (const group of [results, [...entries.values()], await Promise.all(puts.map(({ path }) => read(path)))]) {
+    const memories = group.map(({ value }) => Buffer.from((value as Buffer).buffer));
+    assert.deepEqual(memories, stored);
+    for (const memory of memories) memory.fill(0);
+    assert.deepEqual(
+      group.map(({ bytes }) => Buffer.from((bytes as Buffer).buffer)),
+      stored,
+    );
+  }
+});
+
+describe("a small value does not keep a large one of its message in memory", () => {
+  const readers = {
+    "as a result": `kept.push((await config.transaction({ success: paths.map((path) => ({ op: "get", path })) })).results[0])`,
+    "as an entry of a cache": `using cache = await client.cache("config", prefix); kept.push(cache.get(paths[0]))`,
+    "in a cache, after the large one is deleted": `const cache = await client.cache("config", prefix);
+      await config.delete(paths[1]);
+      for await (const { size } of cache.changes()) if (size === 1) break;
+      kept.push(cache)`,
+  };
+  for (const [name, reader] of Object.entries(readers)) {
+    test(name, async (t) => {
+      const code = `const { config } = client;
+        const kept = [];
+        while (kept.length < 10) {
+          const prefix = crypto.randomUUID();
+          const paths = [prefix + "/1", prefix + "/2"];
+          await Promise.all([config.put(paths[0], Uint8Array.of(1)), config.put(paths[1], Buffer.alloc(500_000))]);
+          ${reader};
+        }
+        await config.get("other");
+        gc();
+        gc();
+        console.log(process.memoryUsage().arrayBuffers, kept.length);`;
+      const { lines, exited } = runNode(t, cluster.url, ["--expose-gc", ...withClient(code)]);
+      await exited;
+      assert(Number.parseInt(lines[0] ?? "", 10) < 3_000_000, lines[0]);
+    });
+  }
+});
+
+test("a raw call gets its value in the document", async () => {
+  await config.put("raw", { a: 1 });
+  assert.deepEqual((await client.call<{ value: Value }>("GET", "/config/raw")).value, { a: 1 });
 });
 
 test("a watch from a snapshot gets a large value whole", async () => {
@@ -106,13 +189,10 @@ test("a watch from a snapshot gets a large value whole", async () => {
   const events = client.watch({ prefix: "whole/", since: token })[Symbol.asyncIterator]();
   assert.equal((await events.next()).value.value, large);
   await events.return?.();
-  assert.deepEqual(
-    (await config.list("whole/")).items.map((item) => [item.path, "value" in item]),
-    [
-      ["whole/large", false],
-      ["whole/small", false],
-    ],
-  );
+  assert.deepEqual((await config.list("whole/")).items, [
+    { path: "whole/large", version: 1, contentType: "text/plain; charset=utf-8" },
+    { path: "whole/small", version: 1, ...JSON_TYPE },
+  ]);
 });
 
 test("no caller changes a cache for the others", async () => {
