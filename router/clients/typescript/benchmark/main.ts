@@ -1,69 +1,33 @@
-// Measures acquire and release with one system's usual library. The contract is in ../../suite/README.md.
+// Measures features with one system's usual library. The contract is in ../../suite/README.md.
 
 import { readFileSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
-import { Etcd3 } from "etcd3";
-import { Redis } from "ioredis";
-import Redlock from "redlock";
-import { Wardlock } from "wardlock";
+import { createInterface } from "node:readline";
+import { etcd } from "./etcd.js";
+import { measure } from "./measure.js";
+import type { System } from "./system.js";
+import { wardlock } from "./wardlock.js";
+import { parseLine } from "./workload.js";
 
-const WARM_UP = 2000;
+const SYSTEMS = new Map<string | undefined, System>([
+  ["wardlock", wardlock],
+  ["etcd", etcd],
+]);
 
-interface System {
-  library: string;
-  /** Acquires a lock and releases it. */
-  pair(name: string): PromiseLike<unknown>;
-}
-
-function described(name: string): string {
-  const { version } = JSON.parse(
-    readFileSync(new URL(`../node_modules/${name}/package.json`, import.meta.url), "utf8"),
-  );
-  return `${name} ${version}`;
-}
-
-function connect(system: string | undefined, address: string): System | undefined {
-  switch (system) {
-    case "wardlock": {
-      const client = new Wardlock(`http://${address}`);
-      return { library: described("wardlock"), pair: (name) => client.locks.request(name, () => {}) };
-    }
-    case "etcd": {
-      const client = new Etcd3({ hosts: address });
-      return { library: described("etcd3"), pair: (name) => client.lock(name).do(() => {}) };
-    }
-    case "redis": {
-      // The types of redlock describe an older ioredis.
-      const redlock = new Redlock([new Redis(`redis://${address}`) as unknown as Redlock.CompatibleRedisClient]);
-      const library = `${described("redlock")} with ${described("ioredis")}`;
-      return { library, pair: (name) => redlock.lock(name, 10_000).then((lock) => lock.unlock()) };
-    }
-    default:
-      return undefined;
-  }
-}
-
-const [name, address, inFlight, seconds] = process.argv.slice(2);
-const system = address && Number(inFlight) >= 1 && Number(seconds) > 0 ? connect(name, address) : undefined;
-if (!system) {
-  console.error("usage: bench wardlock|etcd|redis HOST:PORT IN_FLIGHT SECONDS");
+const [name, address] = process.argv.slice(2);
+const system = SYSTEMS.get(name);
+if (!system || !address) {
+  console.error("usage: bench wardlock|etcd HOST:PORT, with lines FEATURE CALLERS COUNT BYTES SECONDS on stdin");
   process.exit(2);
 }
 
-let pairs = 0;
-let running = true;
-const tasks = Array.from({ length: Number(inFlight) }, async (_, task) => {
-  for (; running; pairs++) await system.pair(`bench/${process.pid}/${task}`);
-});
+const manifest = new URL(`../node_modules/${system.library}/package.json`, import.meta.url);
+const library = `${system.library} ${JSON.parse(readFileSync(manifest, "utf8")).version}`;
 
-await sleep(WARM_UP);
-pairs = 0;
-const [startedAt, cpuAtStart] = [performance.now(), process.cpuUsage()];
-await sleep(Number(seconds) * 1000);
-const cpu = process.cpuUsage(cpuAtStart);
-const elapsed = (performance.now() - startedAt) / 1000;
-const result = { library: system.library, pairs, seconds: elapsed, cpuSeconds: (cpu.user + cpu.system) / 1e6 };
-
-running = false;
-await Promise.all(tasks);
-process.stdout.write(`${JSON.stringify(result)}\n`, () => process.exit());
+for await (const line of createInterface(process.stdin)) {
+  const workload = parseLine(line);
+  const cleanup = new AsyncDisposableStack();
+  const operation = await system.prepare(address, workload, cleanup);
+  const result = await measure(operation, workload);
+  await cleanup.disposeAsync();
+  console.log(JSON.stringify({ library, ...result }));
+}
