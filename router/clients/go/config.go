@@ -50,7 +50,9 @@ func (c *Client) Get(ctx context.Context, path string) (Value, error) {
 // Put sets the value of a path, which can have up to 1 MiB, and returns its new version. The path keeps its
 // type, unless you pass [WithContentType].
 func (c *Client) Put(ctx context.Context, path string, data []byte, options ...WriteOption) (uint64, error) {
-	var put struct{ Version uint64 }
+	var put struct {
+		Version uint64 `json:"version"`
+	}
 	var value attachment
 	body := value.add(putFields(data, options))
 	err := c.callWithValues(ctx, http.MethodPut, configPath(path), body, value, &put)

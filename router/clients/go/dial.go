@@ -31,7 +31,7 @@ var (
 
 // A connection is a WebSocket whose handshake is complete.
 type connection struct {
-	conn *websocket.Conn
+	conn corkedConn
 	endpoint
 }
 
@@ -129,34 +129,39 @@ func usesProxy(u *url.URL) bool {
 	return proxy != nil || err != nil
 }
 
-func handshake(ctx context.Context, address string, header http.Header, transport *http.Transport) (*websocket.Conn, *Error) {
+func handshake(ctx context.Context, address string, header http.Header, transport *http.Transport) (corkedConn, *Error) {
 	defer transport.CloseIdleConnections()
+	stream := &cork{transport: transport}
 	client := &http.Client{
-		Transport:     transport,
+		Transport:     stream,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	options := &websocket.DialOptions{HTTPClient: client, HTTPHeader: header}
 	conn, response, err := websocket.Dial(ctx, address+"/api/v1/socket", options)
-	if err == nil {
-		return conn, nil
+	if err != nil {
+		return corkedConn{}, handshakeError(address, response, err)
 	}
+	return corkedConn{conn, stream}, nil
+}
+
+func handshakeError(address string, response *http.Response, err error) *Error {
 	if response == nil {
 		if request := new(url.Error); errors.As(err, &request) {
 			err = request.Err
 		}
 		if isTLS(err) {
-			return nil, newError(ErrTLS, err, "the TLS handshake with %s failed", address)
+			return newError(ErrTLS, err, "the TLS handshake with %s failed", address)
 		}
-		return nil, newError(ErrUnavailable, err, "cannot connect to %s", address)
+		return newError(ErrUnavailable, err, "cannot connect to %s", address)
 	}
 	body, _ := io.ReadAll(response.Body)
 	switch status := response.StatusCode; {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
-		return nil, parseProblem(status, body)
+		return parseProblem(status, body)
 	case status == http.StatusTooManyRequests, status >= 500:
-		return nil, newError(ErrUnavailable, parseProblem(status, body), "%s takes no connections", address)
+		return newError(ErrUnavailable, parseProblem(status, body), "%s takes no connections", address)
 	}
-	return nil, newError(ErrNoSocket, nil, "%s answers a WebSocket handshake with %s: either it is not a Wardlock "+
+	return newError(ErrNoSocket, nil, "%s answers a WebSocket handshake with %s: either it is not a Wardlock "+
 		"gateway, or a proxy does not pass WebSockets", address, response.Status)
 }
 

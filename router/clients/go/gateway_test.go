@@ -3,6 +3,7 @@ package wardlock_test
 // These tests use a scripted gateway, for answers that a real one gives only in rare cases.
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -59,7 +60,8 @@ func gatewayWithAbandons(t *testing.T, abandoned func(id uint64), script func(ca
 		defer conn.CloseNow()
 		for {
 			var calls []call
-			if wsjson.Read(ctx, conn, &calls) != nil {
+			_, message, err := conn.Read(ctx)
+			if text, _, _ := bytes.Cut(message, []byte{0}); err != nil || json.Unmarshal(text, &calls) != nil {
 				return
 			}
 			for _, c := range calls {

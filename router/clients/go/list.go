@@ -3,7 +3,6 @@ package wardlock
 import (
 	"context"
 	"net/url"
-	"slices"
 )
 
 // list reads all pages of a list of locks, services or instances. It also returns the watch token of the first page,
@@ -25,7 +24,14 @@ func list[T any](ctx context.Context, c *Client, path string, query url.Values) 
 		if token == "" {
 			token = page.Token
 		}
-		if all = append(all, slices.Concat(page.Locks, page.Services, page.Instances)...); page.Next == "" {
+		for _, items := range [][]T{page.Locks, page.Services, page.Instances} {
+			if len(all) == 0 {
+				all = items
+			} else {
+				all = append(all, items...)
+			}
+		}
+		if page.Next == "" {
 			return all, token, nil
 		}
 		query.Set("after", page.Next)

@@ -39,36 +39,41 @@ func instancePath(service, id string) string {
 
 // Instances returns all instances of a service, healthy or not, sorted by id.
 func (c *Client) Instances(ctx context.Context, service string) ([]Instance, error) {
-	documents, err := c.listInstances(ctx, service)
-	instances := slices.Grow([]Instance(nil), len(documents))
-	for _, document := range documents {
-		instances = append(instances, document.Instance)
+	listed, err := c.listInstances(ctx, service)
+	instances := slices.Grow([]Instance(nil), len(listed))
+	for i := range listed {
+		instances = append(instances, listed[i].instance(service))
 	}
 	return instances, err
 }
 
-// A briefInstance is an instance in a list, which leaves out the fields that have their defaults.
-type briefInstance struct {
-	instanceDocument
-	Weight *int `json:"weight"`
+func (c *Client) listInstances(ctx context.Context, service string) ([]briefInstance, error) {
+	listed, _, err := list[briefInstance](ctx, c, servicePath(service), url.Values{"brief": {"true"}})
+	return listed, err
 }
 
-func (c *Client) listInstances(ctx context.Context, service string) ([]instanceDocument, error) {
-	listed, _, err := list[briefInstance](ctx, c, servicePath(service), url.Values{"brief": {"true"}})
-	documents := make([]instanceDocument, len(listed))
-	for i, brief := range listed {
-		d := brief.instanceDocument
-		d.Service, d.Health, d.Weight = service, cmp.Or(d.Health, Passing), 1
-		if brief.Weight != nil {
-			d.Weight = *brief.Weight
-		}
-		if d.Tags == nil {
-			d.Tags = []string{}
-		}
-		if d.Metadata == nil {
-			d.Metadata = map[string]string{}
-		}
-		documents[i] = d
+// A briefInstance is an instance in a list, which leaves out the fields that have their defaults.
+type briefInstance struct {
+	ID       string            `json:"instanceId"`
+	Address  string            `json:"address"`
+	Port     int               `json:"port"`
+	Revision uint64            `json:"revision"`
+	Weight   *int              `json:"weight"`
+	Health   Health            `json:"health"`
+	Tags     []string          `json:"tags"`
+	Metadata map[string]string `json:"metadata"`
+}
+
+func (b *briefInstance) instance(service string) Instance {
+	instance := Instance{service, b.ID, b.Address, b.Port, 1, cmp.Or(b.Health, Passing), b.Tags, b.Metadata}
+	if b.Weight != nil {
+		instance.Weight = *b.Weight
 	}
-	return documents, err
+	if b.Tags == nil {
+		instance.Tags = []string{}
+	}
+	if b.Metadata == nil {
+		instance.Metadata = map[string]string{}
+	}
+	return instance
 }

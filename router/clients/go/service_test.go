@@ -239,7 +239,11 @@ func TestAServiceCacheIgnoresEventsThatItsReadsInclude(t *testing.T) {
 		}
 		return staysOpen, ""
 	}))
-	await(t, must(client.CacheServices(ctx, "")), "s", []wardlock.Instance{{ID: "a"}, {ID: "b", Health: wardlock.Warning}})
+	instance := func(id string, health wardlock.Health) wardlock.Instance {
+		return wardlock.Instance{Service: "s", ID: id, Weight: 1, Health: health, Tags: []string{}, Metadata: map[string]string{}}
+	}
+	want := []wardlock.Instance{instance("a", wardlock.Passing), instance("b", wardlock.Warning)}
+	await(t, must(client.CacheServices(ctx, "")), "s", want)
 }
 
 func TestALockCacheReadsNeitherALongQueueNorAfterARelease(t *testing.T) {

@@ -93,7 +93,11 @@ func (r serviceReader) readService(ctx context.Context, service string) (*cached
 		return nil, interrupted(ctx, nil)
 	}
 	defer r.reads.release()
-	documents, err := r.client.listInstances(ctx, service)
+	listed, err := r.client.listInstances(ctx, service)
+	documents := make([]instanceDocument, len(listed))
+	for i, brief := range listed {
+		documents[i] = instanceDocument{brief.instance(service), brief.Revision}
+	}
 	return serviceEntry(documents), err
 }
 

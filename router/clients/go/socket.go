@@ -192,7 +192,7 @@ func (s *socket) write() error {
 		for rest := s.urgentBefore(items); len(rest) > 0; rest = s.urgentBefore(rest) {
 			var message []byte
 			message, rest = pack(rest)
-			if err := s.conn.Write(context.Background(), websocket.MessageBinary, message); err != nil {
+			if err := s.conn.writeMessage(message); err != nil {
 				return err
 			}
 		}

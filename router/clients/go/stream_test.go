@@ -14,6 +14,7 @@ import (
 	"time"
 
 	wardlock "example.invalid/wardlock/router/clients/go"
+	"github.com/coder/websocket"
 )
 
 var everything = wardlock.Query{Prefixes: []string{""}}
@@ -22,8 +23,8 @@ func (c call) since() string { return must(url.Parse(c.Path)).Query().Get("since
 
 // part returns an answer of a snapshot with one value, and with further fields if there are any.
 func part(path string, fields ...string) string {
-	configs := fmt.Sprintf(`"configs":[{"path":%q,"value":"x","encoding":"text","version":1}]`, path)
-	return "{" + strings.Join(append(fields, configs), ",") + "}"
+	lists := fmt.Sprintf(`"paths":[%q],"versions":[1],"sizes":[0],"contentTypes":["text/plain"]`, path)
+	return "{" + strings.Join(append(fields, lists), ",") + "}"
 }
 
 func hasPaths(t *testing.T, values map[string]wardlock.Value, want ...string) {
@@ -56,9 +57,11 @@ func answering[T any](t *testing.T, calls <-chan call, first string, open func()
 func TestASlowWatcherGivesUpItsCallAndMissesNothing(t *testing.T) {
 	t.Parallel()
 	const count = 40
-	page := func(version int) string {
-		event := fmt.Sprintf(`{"kind":"config","event":"put","version":%d,"value":%q}`, version, strings.Repeat("x", 256<<10))
-		return fmt.Sprintf(`{"events":[%s],"next":"%d"}`, event, version)
+	value := strings.Repeat("x", 256<<10)
+	page := func(id uint64, version int) []byte {
+		event := fmt.Sprintf(`{"kind":"config","event":"put","version":%d,"value":[0,%d]}`, version, len(value))
+		body := fmt.Sprintf(`{"events":[%s],"next":"%d"}`, event, version)
+		return fmt.Appendf(nil, `[{"id":%d,"status":200,"more":true,"attached":%d,"body":%s}]%c%s`, id, len(value), body, 0, value)
 	}
 	var resumedAt atomic.Int64
 	abandoned, stalled := make(chan uint64, count), make(chan struct{})
@@ -66,7 +69,7 @@ func TestASlowWatcherGivesUpItsCallAndMissesNothing(t *testing.T) {
 		since, _ := strconv.Atoi(c.since())
 		resumedAt.CompareAndSwap(0, int64(since))
 		for version := since + 1; version <= count; version++ {
-			c.more(page(version))
+			c.conn.Write(ctx, websocket.MessageBinary, page(c.ID, version))
 			<-stalled
 		}
 		return staysOpen, ""
@@ -125,7 +128,7 @@ func TestACacheDropsAnUpdateThatIsCutOff(t *testing.T) {
 	open := func() (*wardlock.Cache[wardlock.Value], error) { return client.CacheValues(ctx, "") }
 	cache, first := answering(t, calls, part("old", `"token":"1","replace":true,"completeAfterMs":0`), open)
 	changed := cache.Changed()
-	first.more(`{"configs":[],"token":"2"}`, part("half"))
+	first.more(`{"paths":[],"token":"2"}`, part("half"))
 	first.conn.Close(1001, "")
 	second := receive(t, calls)
 	select {
@@ -162,7 +165,7 @@ func TestACacheStartsOverWhenItsRightsMayHaveChanged(t *testing.T) {
 				return status, `{"code":"refused"}`
 			}))
 			cache := must(client.CacheValues(ctx, ""))
-			await(t, cache, "new", wardlock.Value{Path: "new", Data: []byte("x"), Version: 1})
+			await(t, cache, "new", wardlock.Value{Path: "new", Data: []byte{}, ContentType: "text/plain", Version: 1})
 			hasPaths(t, cache.Snapshot(), "new")
 		}
 	}

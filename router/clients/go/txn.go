@@ -90,8 +90,8 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
 	}
 	var response struct {
 		attachment `json:"-"`
-		Branch     string
-		Results    []valueDocument
+		Branch     string          `json:"branch"`
+		Results    []valueDocument `json:"results"`
 	}
 	if err := c.callWithValues(ctx, http.MethodPost, "/txn", body, values, &response); err != nil {
 		return TxnResult{}, err

@@ -2,7 +2,6 @@ package wardlock_test
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"testing"
 
@@ -26,22 +25,6 @@ func TestAPutKeepsTheTypeUnlessItNamesOne(t *testing.T) {
 	hasType("application/json")
 	must(client.Put(ctx, t.Name(), []byte("4"), wardlock.WithContentType("text/csv")))
 	hasType("text/csv")
-}
-
-func TestAValueIsSentInTheShorterEncoding(t *testing.T) {
-	t.Parallel()
-	bodies := make(chan json.RawMessage, 1)
-	client := dial(t, wardlock.Dialer{}, gateway(t, func(c call) (int, string) {
-		bodies <- c.Body
-		return 200, "{}"
-	}))
-	for data, want := range map[string]string{"": "text", "<ü>\n": "text", "\x00\x00": "base64", "a\xff": "base64"} {
-		must(client.Put(ctx, "a", []byte(data)))
-		var body struct{ Encoding string }
-		if is(t, json.Unmarshal(<-bodies, &body)); body.Encoding != want {
-			t.Errorf("%q is sent as %s", data, body.Encoding)
-		}
-	}
 }
 
 func TestACallerCannotChangeACache(t *testing.T) {

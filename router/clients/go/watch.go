@@ -2,7 +2,6 @@ package wardlock
 
 import (
 	"context"
-	"encoding/json"
 	"net/url"
 	"runtime"
 	"time"
@@ -168,16 +167,16 @@ func (w *Watcher) skipToNow(ctx context.Context) error {
 func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Time, err error) {
 	var page struct {
 		attachment      `json:"-"`
-		Events          []json.RawMessage
-		Next            string
-		CompleteAfterMs *int64
+		Events          []eventDocument `json:"events"`
+		Next            string          `json:"next"`
+		CompleteAfterMs *int64          `json:"completeAfterMs"`
 	}
 	if _, err := f.next(ctx, &page); err != nil {
 		return nil, time.Time{}, err
 	}
 	events = make([]Event, len(page.Events))
-	for i, raw := range page.Events {
-		if err := events[i].decode(raw, page.attachment); err != nil {
+	for i := range page.Events {
+		if events[i], err = page.Events[i].decode(page.attachment); err != nil {
 			f.rewind()
 			return nil, time.Time{}, newError("internal", err, "cannot decode an event")
 		}
@@ -186,24 +185,28 @@ func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Tim
 	return events, f.completeAt(page.CompleteAfterMs), nil
 }
 
-func (e *Event) decode(raw []byte, from attachment) error {
-	if err := unmarshal(raw, e); err != nil {
-		return err
-	}
-	switch e.Kind {
+// An eventDocument has the fields of all kinds of events.
+type eventDocument struct {
+	Event
+	Value       *span  `json:"value"`
+	ContentType string `json:"contentType"`
+	Version     uint64 `json:"version"`
+
+	InstanceID string   `json:"instanceId"`
+	Address    string   `json:"address"`
+	Port       int      `json:"port"`
+	Weight     int      `json:"weight"`
+	Health     Health   `json:"health"`
+	Tags       []string `json:"tags"`
+	Revision   uint64   `json:"revision"`
+}
+
+func (d *eventDocument) decode(from attachment) (e Event, err error) {
+	switch e = d.Event; e.Kind {
 	case KindConfig:
-		document := valueDocument{Path: e.Name}
-		err := unmarshal(raw, &document)
-		if err == nil {
-			document.Forgotten = e.Type == "put" && document.Value == nil
-			e.Value, err = document.decode(from)
-		}
-		return err
+		e.Value, err = valueDocument{e.Name, d.Value, d.ContentType, d.Version, e.Type == "put" && d.Value == nil}.decode(from)
 	case KindService:
-		document := instanceDocument{Service: e.Name}
-		err := unmarshal(raw, &document)
-		e.Instance, e.revision = document.Instance, document.Revision
-		return err
+		e.Instance, e.revision = Instance{e.Name, d.InstanceID, d.Address, d.Port, d.Weight, d.Health, d.Tags, nil}, d.Revision
 	}
-	return nil
+	return e, err
 }
