@@ -116,7 +116,7 @@ pub fn make_ca(common_name: &str, validity: Duration) -> Result<Authority, Error
     let mut params = params(common_name, Vec::new(), validity)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate()?;
+    let key = key::generate()?;
     let issued = Issued { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() };
     Ok(Authority { issued, issuer: Issuer::new(params, key) })
 }
@@ -186,7 +186,7 @@ impl Authority {
     fn sign(&self, holder: Holder, name: String, validity: Duration, names: &[String]) -> Result<Issued, Error> {
         let mut all = vec![name];
         all.extend_from_slice(names);
-        self.certify(&KeyPair::generate()?, holder, all, validity)
+        self.certify(&key::generate()?, holder, all, validity)
     }
 
     /// The first of `all` names is the holder's identity, and the others are its hosts.

@@ -120,7 +120,7 @@ impl Host {
         let health = Arc::new(HealthReport::new(cx.clone(), readiness.clone(), comparisons.clone()));
         let stale = Arc::new(StaleReads::new(cx.clone()));
         let large_answers = Arc::<LargeAnswers>::default();
-        cx.spawn(Arc::clone(&large_answers).run());
+        cx.spawn(Arc::clone(&large_answers).run(Arc::clone(&cx.pacer.load)));
         cx.spawn(heartbeat::run(cx.clone(), succession.clone()));
         cx.spawn(conditions::run(cx.clone()));
         cx.spawn(compaction::run(cx.clone()));

@@ -65,11 +65,13 @@ impl Pacer {
     /// Notes the start of a read round.
     pub(crate) fn round(self: &Arc<Self>, reads: usize) {
         self.schedule.lock().add(Wave::Reads, reads);
+        self.load.count(reads);
     }
 
     /// Notes the start of an entry.
     pub(crate) fn entry(self: &Arc<Self>, commands: usize) {
         self.schedule.lock().add(Wave::Full, commands);
+        self.load.count(commands);
     }
 
     /// Starts waves until it is dropped.

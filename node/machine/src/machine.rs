@@ -249,7 +249,7 @@ impl Machine {
             Command::Withdraw { session, request, key } => return self.withdraw_part(session, request, &key, cx),
 
             Command::Transact(ask) => self.transact(ask, cx),
-            Command::BeginTxn(ask) => self.begin_txn(ask),
+            Command::BeginTxn(ask) => self.begin_txn(ask, None),
             Command::PrepareTxn(ask) => self.prepare_txn(ask),
             Command::DecideTxn(ask) => self.decide_txn(ask, cx),
             Command::CheckTxnStatus(ask) => self.check_txn_status(&ask),
@@ -258,6 +258,10 @@ impl Machine {
                 Outcome::Done
             }
             Command::AckTxn(ask) => self.ack_txn(&ask),
+            Command::StageRecord(ask) => self.stage_record(*ask),
+            Command::StagePart(ask) => self.stage_part(ask),
+            Command::ApplyTxn(ask) => self.apply_txn(ask, cx),
+            Command::ProbeTxn { id, .. } => self.probe_txn(id),
 
             Command::ClaimJob(ask) => self.claim_job(ask, cx),
             Command::GiveBackJob(ask) => self.give_back_job(ask, cx),

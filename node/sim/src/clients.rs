@@ -10,6 +10,7 @@ pub mod hasty;
 mod holder;
 pub mod instances;
 pub mod jobs;
+pub mod mortal;
 pub mod observers;
 pub mod paths;
 pub mod repeaters;

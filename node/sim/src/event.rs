@@ -366,6 +366,12 @@ pub enum Event {
         moved: i64,
         how: String,
     },
+    /// A read after a transfer that was acknowledged with the version `written`.
+    TransferRead {
+        path: String,
+        written: u64,
+        read: u64,
+    },
     /// The function of a job begins, in a call that was made at `called`.
     JobBegan {
         client: u32,
@@ -480,6 +486,7 @@ impl Event {
             Event::NotBackedUp { .. } => "backups failed",
             Event::Transferred { how, .. } if how == "done" => "transfers",
             Event::Transferred { .. } => "transfers not made",
+            Event::TransferRead { .. } => "transfers read back",
             Event::JobBegan { .. } => "jobs run",
             Event::JobHeld { .. } => "jobs seen held",
             Event::Holds { .. } => "keys and leaderships",

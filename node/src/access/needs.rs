@@ -139,9 +139,12 @@ fn of_command(command: &Command) -> Demand<'_> {
         Command::DropWebhook { .. } | Command::SettleDead(_) => Demand::Either(WEBHOOKS, Need::any(Break, Webhook, "")),
         Command::Transact(ask) => of_txn(&ask.txn, None),
         Command::BeginTxn(ask) => of_txn(&ask.prepare.txn, Some(&ask.prepare.key)),
+        Command::StageRecord(ask) => of_txn(&ask.begin.prepare.txn, Some(&ask.begin.prepare.key)),
+        Command::StagePart(ask) => of_txn(&ask.prepare.txn, Some(&ask.prepare.key)),
         Command::PrepareTxn(ask) => of_txn(&ask.txn, Some(&ask.key)),
         // Only its coordinator knows the id of a transaction.
         Command::DecideTxn(ask) => Demand::One(Need::on(Read, &ask.record)),
+        Command::ApplyTxn(ask) => Demand::One(Need::on(Read, &ask.key)),
         Command::SetRange { .. }
         | Command::Tick
         | Command::TrimHistory { .. }
@@ -165,6 +168,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::CheckTxnStatus(_)
         | Command::FinishTxn(_)
         | Command::AckTxn(_)
+        | Command::ProbeTxn { .. }
         | Command::AdmitSession { .. }
         | Command::OpenOwnedSession { .. }
         | Command::AdmitOwnedSession { .. }

@@ -81,7 +81,7 @@ impl Authority {
                     key.ok_or_else(|| invalid(&key_file, "this is no usable private key: delete it to get a new one"))?
                 }
                 None => {
-                    let key = KeyPair::generate()?;
+                    let key = key::generate()?;
                     changes.insert(key_file, key.serialize_pem().into_bytes());
                     key
                 }

@@ -178,6 +178,9 @@ impl Leader {
     /// The commands of the next entry, and the recipient of each outcome. An entry ends at most about a page of
     /// grants in bulk, because each replica applies it without a pause.
     pub(crate) fn take_batch(&mut self, machine: &Machine) -> Option<(Vec<Command>, Vec<Recipient>)> {
+        if !self.has_commands() {
+            return None;
+        }
         let count = self.queues.commands.len().min(limits::BATCH_COMMANDS);
         let (mut commands, mut recipients) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let (queued, mut cost) = (self.queues.commands.bytes(), 0);
@@ -194,9 +197,15 @@ impl Leader {
         (!commands.is_empty()).then_some((commands, recipients))
     }
 
-    /// Whether commands wait to be proposed.
+    /// Whether commands are to be proposed now. Lazy ones are if a request waits for a transaction, which they may end.
     pub(crate) fn has_commands(&self) -> bool {
-        self.queues.commands.len() > 0
+        let Queues { commands, txn_waiters, .. } = &self.queues;
+        commands.len() > 0 && (commands.lazy_until.is_none() || !txn_waiters.is_empty())
+    }
+
+    /// The time for which lazy commands still wait for others.
+    pub(crate) fn lazy_wait(&self, now: Duration) -> Option<Duration> {
+        self.queues.commands.lazy_until.map(|until| until.saturating_sub(now))
     }
 
     /// The calls to other shards that are to start now.
@@ -315,14 +324,13 @@ impl Leader {
     /// quorum hangs must not end sessions that it cannot hear.
     pub(crate) fn tick(&mut self, machine: &Machine, now: Duration, stalled: bool) {
         self.queues.watches.end_expired(machine, now);
-        for check in self.queues.txn_waiters.due(machine, now, self.stamp(now)) {
-            self.shard_calls.check_txn(check);
-        }
+        self.queues.commands.lazy_until.take_if(|until| *until <= now);
+        let stamp = self.stamp(now);
+        self.shard_calls.resolve_txns(self.queues.txn_waiters.due(machine, now, stamp));
         self.queues.unattached.drop_expired(now);
         if stalled {
             return;
         }
-        let stamp = self.stamp(now);
         let due = machine.next_deadline().is_some_and(|at| at <= stamp);
         let must_log_clock = machine.keeps_time() && self.clock_due() <= now;
         if (due || must_log_clock) && !self.tick_in_flight {

@@ -1,7 +1,7 @@
 //! Refuses the requests for which the disk or the memory has no room.
 
 use wardlock_machine::{Machine, added_memory};
-use wardlock_protocol::{BeginTxn, Command, PrepareTxn, Transact};
+use wardlock_protocol::Command;
 use wardlock_wire::{Op, Refusal};
 
 use super::{Group, leader::is_large};
@@ -47,12 +47,8 @@ impl<'a> Room<'a> {
 
 /// Another leader's command continues a request that its own shard has accepted.
 fn adds_state(command: &Command) -> bool {
-    match command {
-        Command::Transact(Transact { txn, .. })
-        | Command::BeginTxn(BeginTxn { prepare: PrepareTxn { txn, .. }, .. })
-        | Command::PrepareTxn(PrepareTxn { txn, .. }) => {
-            txn.success.iter().chain(&txn.failure).any(|step| step.act.content().is_some())
-        }
-        _ => command.grows() && command.is_public(),
+    match command.txn() {
+        Some(txn) => txn.success.iter().chain(&txn.failure).any(|step| step.act.content().is_some()),
+        None => command.grows() && command.is_public(),
     }
 }

@@ -470,7 +470,7 @@ impl Runner {
             Event::Allowed(allowance) => leader.allow(allowance, self.clock.now()),
             Event::ShardCall(done) => {
                 let (call, result) = *done;
-                let retry = result.map_or(Some(call), |result| leader.handle_shard_reply(result));
+                let retry = result.map_or(Some(call), |result| leader.handle_shard_reply(result, self.clock.now()));
                 if let Some(call) = retry {
                     state.shard_calls.push(Box::pin(async move {
                         tokio::time::sleep(SHARD_CALL_PAUSE).await;
@@ -504,13 +504,11 @@ impl Runner {
         };
         let at = self.group.replica.machine(|machine| leader.next_tick(machine)).flatten();
         // Nothing wakes the task when the quorum gets lost.
-        let at = match leader.has_waiting_clients() {
-            true => at.unwrap_or(Duration::MAX).min(self.clock.now() + QUORUM_CHECK),
-            false => at?,
-        };
+        let now = self.clock.now();
+        let check = leader.has_waiting_clients().then(|| now + QUORUM_CHECK);
         // If something is due but cannot start, because proposals stall, the task must not spin.
-        let wait = at.saturating_sub(self.clock.now());
-        Some(if wait.is_zero() { RETRY } else { wait })
+        let wait = at.into_iter().chain(check).min().map(|at| if at <= now { RETRY } else { at - now });
+        wait.into_iter().chain(leader.lazy_wait(now)).min()
     }
 }
 

@@ -12,10 +12,13 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use wardlock_client::Client;
 use wardlock_link::random;
 use wardlock_placement::GroupId;
-use wardlock_protocol::{CheckTxnStatus, Command, DecisionNotice, EndReason, FinishTxn, Outcome, SessionId, ShardId};
+use wardlock_protocol::{
+    CheckTxnStatus, Command, DecisionNotice, EndReason, FinishTxn, Outcome, SessionId, ShardId, TxnId, UndecidedTxn,
+};
 
 /// The most sessions whose end is sent to one shard at once.
 const DROPS_PER_SHARD: usize = 8;
@@ -39,6 +42,8 @@ pub(crate) enum ShardCall {
     FinishTxn(DecisionNotice),
     /// Asks another shard for the decision about a transaction.
     CheckTxn(CheckTxnStatus),
+    /// Asks the other shards of a staged transaction for their parts.
+    ProbeTxn(Box<UndecidedTxn>),
 }
 
 /// The result of a call.
@@ -50,7 +55,7 @@ pub(crate) enum ShardReply {
     /// Whether the shard has acknowledged the decision about the transaction.
     TxnFinished(DecisionNotice, bool),
     /// The decision about a transaction, as a command for this shard.
-    TxnDecided(FinishTxn),
+    TxnDecided(TxnId, Command),
 }
 
 /// The calls of one leader.
@@ -111,9 +116,9 @@ impl ShardCalls {
         self.fill();
     }
 
-    /// Asks for the decision about a transaction.
-    pub(crate) fn check_txn(&mut self, check: CheckTxnStatus) {
-        self.ready.push(ShardCall::CheckTxn(check));
+    /// Makes the calls that find out how transactions end.
+    pub(crate) fn resolve_txns(&mut self, calls: Vec<ShardCall>) {
+        self.ready.extend(calls);
     }
 
     /// Repeats a failed call. Decisions go to the end of their queue, so that a shard without a leader does not hold up
@@ -186,7 +191,13 @@ pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCa
                 // Undecided.
                 _ => return None,
             };
-            Some(ShardReply::TxnDecided(FinishTxn { id: check.id, key: check.by.clone(), success }))
+            let finish = FinishTxn { id: check.id, key: check.by.clone(), success };
+            Some(ShardReply::TxnDecided(check.id, Command::FinishTxn(finish)))
+        }
+        ShardCall::ProbeTxn(ref txn) => {
+            let probes = txn.probes().map(async |probe| client.raw().write(probe, TIMEOUT).await.ok());
+            let decision = txn.decide(&join_all(probes).await)?;
+            Some(ShardReply::TxnDecided(decision.id, Command::DecideTxn(decision)))
         }
         ShardCall::Attach(session) => {
             let command = Command::Attach { session, shard: ShardId(own.0) };
@@ -205,7 +216,7 @@ pub(super) async fn run_shard_call(client: &Client, own: GroupId, call: &ShardCa
 
 #[cfg(test)]
 mod tests {
-    use wardlock_protocol::{Key, Name, TxnId, WallMs};
+    use wardlock_protocol::{Key, Name, WallMs};
 
     use super::*;
 

@@ -6,16 +6,16 @@
 //! has died.
 //!
 //! A part that has been prepared for longer than [`IN_DOUBT`] may have lost its coordinator, so this shard asks the
-//! shard with the transaction's record.
+//! shard with the transaction's record. If it has a staged record itself, it asks the other shards for their parts.
 
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
 use wardlock_link::random;
 use wardlock_machine::Machine;
-use wardlock_protocol::{BeginTxn, CheckTxnStatus, Command, Convert, Stamp, TxnId};
+use wardlock_protocol::{Command, Convert, Stamp, TxnId};
 use wardlock_wire::{Op, Refusal};
 
-use super::{ShardRequest, leader::PendingRead, weight};
+use super::{ShardRequest, leader::PendingRead, shard_calls::ShardCall, weight};
 
 /// The longest that a request is held: shorter than a client waits for a silent node.
 const HOLD: Duration = Duration::from_millis(300);
@@ -72,9 +72,15 @@ pub(crate) struct TxnWaiters {
     ends: BinaryHeap<Reverse<(Duration, TxnId)>>,
     /// The transactions whose decision was asked for.
     checked: random::Set<TxnId>,
+    /// The transactions whose end is queued or proposed. A write goes behind it, instead of waiting for its commit.
+    pub(super) ending: random::Set<TxnId>,
 }
 
 impl TxnWaiters {
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     /// Holds a request until the transaction `by` has ended. `since` is when it began to wait: if that is too long ago,
     /// it is refused.
     pub(crate) fn hold(&mut self, by: TxnId, request: HeldRequest, since: Duration, now: Duration) {
@@ -94,6 +100,7 @@ impl TxnWaiters {
     /// The requests that waited for a transaction which has ended, in the order in which they arrived. Each has the
     /// time at which it began to wait.
     pub(crate) fn take_blocked_by(&mut self, id: TxnId) -> Vec<(Duration, HeldRequest)> {
+        self.ending.remove(&id);
         if self.count == 0 {
             return Vec::new();
         }
@@ -117,10 +124,7 @@ impl TxnWaiters {
         if self.count == 0 {
             return None;
         }
-        let new = match command {
-            Command::PrepareTxn(new) | Command::BeginTxn(BeginTxn { prepare: new, .. }) => new,
-            _ => return None,
-        };
+        let new = command.txn_part()?;
         let goes_first = |(since, request): &(Duration, HeldRequest)| {
             // Only transactions have an age. Other requests go first after they have waited for a while.
             let is_old = *since + OVERTAKEN <= now;
@@ -130,9 +134,6 @@ impl TxnWaiters {
                 HeldRequest::Write(_) => return false,
             };
             match command {
-                Command::PrepareTxn(old) | Command::BeginTxn(BeginTxn { prepare: old, .. }) => {
-                    old.id.is_older(new.id) && old.txn.meets(&new.txn)
-                }
                 Command::Transact(old) => is_old && old.txn.meets(&new.txn),
                 Command::Configure(old) => is_old && new.txn.touches(&old.key.name, true),
                 Command::Release { lock_id, .. }
@@ -140,7 +141,7 @@ impl TxnWaiters {
                 | Command::Convert(Convert { lock_id, .. })
                 | Command::BreakGrant { lock_id, .. } => is_old && new.txn.relies_on(lock_id.token),
                 Command::Break { key, .. } => is_old && new.txn.relies_on_any(key),
-                _ => false,
+                _ => command.txn_part().is_some_and(|old| old.id.is_older(new.id) && old.txn.meets(&new.txn)),
             }
         };
         // A request that waits for this very transaction goes on when that ends.
@@ -149,9 +150,9 @@ impl TxnWaiters {
         waiting.take(COMPARED).find(|(_, request)| goes_first(request)).map(|(by, _)| *by)
     }
 
-    /// Refuses the requests that were held for too long. Returns the transactions whose decision this shard must ask
-    /// for now.
-    pub(crate) fn due(&mut self, machine: &Machine, now: Duration, stamp: Stamp) -> Vec<CheckTxnStatus> {
+    /// Refuses the requests that were held for too long. Returns the calls that this shard must make now, to find
+    /// out how transactions end.
+    pub(crate) fn due(&mut self, machine: &Machine, now: Duration, stamp: Stamp) -> Vec<ShardCall> {
         while let Some(Reverse((until, by))) = self.ends.peek().copied()
             && until <= now
         {
@@ -165,7 +166,10 @@ impl TxnWaiters {
             over.into_iter().for_each(|(_, request)| request.refuse(&Refusal::Locked));
         }
         let Some(before) = stamp.0.checked_sub(IN_DOUBT.as_millis() as u64) else { return Vec::new() };
-        machine.in_doubt_parts(Stamp(before)).filter(|check| self.checked.insert(check.id)).collect()
+        let checks = machine.in_doubt_parts(Stamp(before)).map(|check| (check.id, ShardCall::CheckTxn(check)));
+        let probes =
+            machine.undecided_txns(Stamp(before)).map(|txn| (txn.abort.id, ShardCall::ProbeTxn(Box::new(txn))));
+        checks.chain(probes).filter(|(id, _)| self.checked.insert(*id)).map(|(_, call)| call).collect()
     }
 
     /// When [`Self::due`] must be called next, by the node's clock and by the shard's.
@@ -200,5 +204,6 @@ impl TxnWaiters {
         }
         (self.count, self.bytes) = (0, 0);
         self.ends.clear();
+        self.ending.clear();
     }
 }

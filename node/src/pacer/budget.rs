@@ -47,6 +47,11 @@ impl Allowance {
         self.0.num_permits()
     }
 
+    /// Notes that a write is covered by it.
+    pub(crate) fn cover(&self) {
+        self.1.discount_large();
+    }
+
     /// Uses it for an entry that starts now. The result must be dropped when the entry is committed or has failed.
     pub(crate) fn spend(self) -> impl Send + use<> {
         let (in_flight, ended) = oneshot::channel::<()>();
@@ -54,7 +59,9 @@ impl Allowance {
         tokio::spawn(async move {
             // A shard without a quorum must not stop the writers of the others.
             let _ = timeout(STEP_MAX, ended).await;
-            sleep(self.1.rest_after(began.elapsed())).await;
+            if let Some(rest) = self.1.rest_for_requests(self.1.rest_after(began.elapsed())) {
+                sleep(rest).await;
+            }
             drop(self);
         });
         in_flight

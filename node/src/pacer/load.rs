@@ -3,8 +3,16 @@
 //! Snapshots, new replicas and large writes work in steps, and rest after each in proportion to its duration. So a slow
 //! CPU, disk or network slows them down, and not the requests. A lower priority would not do: it does not apply to the
 //! other nodes, and on a busy machine the work might never finish.
+//!
+//! Clients wait for large writes and answers, so those rest only as far as there are small requests to make way for.
 
-use std::{fmt, fs::File, os::unix::fs::FileExt, time::Duration};
+use std::{
+    fmt,
+    fs::File,
+    os::unix::fs::FileExt,
+    sync::atomic::{AtomicIsize, Ordering::Relaxed},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::Instant};
@@ -18,6 +26,9 @@ pub(super) const STEP_MAX: Duration = Duration::from_millis(250);
 /// The shortest time between two samples, and the time constant of their moving average.
 const SAMPLE: Duration = Duration::from_millis(20);
 const SMOOTHING: Duration = Duration::from_millis(200);
+
+/// The small requests in a second from which large writes and answers take their full rest.
+const MANY_REQUESTS: f64 = 1_000.0;
 
 /// The total time for which a thread has been running, and for which it has waited for a core.
 #[derive(Clone, Copy, Default)]
@@ -36,10 +47,16 @@ pub(crate) struct Shares {
     pub(crate) busy: f64,
     /// Waiting for a core.
     pub(crate) waiting: f64,
+    /// The rate of small requests, as a share of [`MANY_REQUESTS`].
+    pub(crate) requests: f64,
 }
 
 /// The load of one node. Without threads to watch, it is idle.
-pub(crate) struct Load(Mutex<State>);
+pub(crate) struct Load {
+    state: Mutex<State>,
+    /// The small requests since the last sample.
+    requests: AtomicIsize,
+}
 
 struct State {
     /// Each with its last sample.
@@ -52,23 +69,34 @@ struct State {
 impl Default for Load {
     fn default() -> Load {
         let (threads, sampled) = (Vec::new(), Instant::now());
-        Load(Mutex::new(State { threads, sampled, shares: Shares::default(), background_percent: BACKGROUND_PERCENT }))
+        let state = State { threads, sampled, shares: Shares::default(), background_percent: BACKGROUND_PERCENT };
+        Load { state: Mutex::new(state), requests: AtomicIsize::new(0) }
     }
 }
 
 impl Load {
     pub(crate) fn watch(&self, mut thread: ThreadTimes) {
         let first = thread();
-        self.0.lock().threads.push((thread, first));
+        self.state.lock().threads.push((thread, first));
     }
 
     pub(crate) fn set_background_percent(&self, percent: u8) {
-        self.0.lock().background_percent = percent;
+        self.state.lock().background_percent = percent;
+    }
+
+    /// Counts the requests of an entry or a read round.
+    pub(super) fn count(&self, requests: usize) {
+        self.requests.fetch_add(requests as isize, Relaxed);
+    }
+
+    /// Notes that one of the counted requests is large, or has a large answer.
+    pub(crate) fn discount_large(&self) {
+        self.requests.fetch_sub(1, Relaxed);
     }
 
     /// The recent load. It is sampled on demand, so an idle node needs no timer.
     pub(crate) fn shares(&self, now: Instant) -> Shares {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let elapsed = now - state.sampled;
         if elapsed >= SAMPLE {
             let mut busy = Duration::ZERO;
@@ -83,9 +111,12 @@ impl Load {
             }
             let weight = elapsed.div_duration_f64(SMOOTHING).min(1.0);
             let smooth =
-                |share: f64, time: Duration| share + (time.div_duration_f64(elapsed).min(1.0) - share) * weight;
-            state.shares =
-                Shares { busy: smooth(state.shares.busy, busy), waiting: smooth(state.shares.waiting, waiting) };
+                |share: f64, seconds: f64| share + ((seconds / elapsed.as_secs_f64()).clamp(0.0, 1.0) - share) * weight;
+            state.shares = Shares {
+                busy: smooth(state.shares.busy, busy.as_secs_f64()),
+                waiting: smooth(state.shares.waiting, waiting.as_secs_f64()),
+                requests: smooth(state.shares.requests, self.requests.swap(0, Relaxed) as f64 / MANY_REQUESTS),
+            };
             state.sampled = now;
         }
         state.shares
@@ -94,8 +125,14 @@ impl Load {
     /// The rest after a step of background work that took this long.
     pub(crate) fn rest_after(&self, step: Duration) -> Duration {
         let idle = 1.0 - self.shares(Instant::now()).busy;
-        let share = (IDLE_SHARE * idle).max(f64::from(self.0.lock().background_percent) / 100.0);
+        let share = (IDLE_SHARE * idle).max(f64::from(self.state.lock().background_percent) / 100.0);
         step.min(STEP_MAX).mul_f64(1.0 / share - 1.0)
+    }
+
+    /// The part of a rest that a large write or answer takes. It is rounded down, because timers round up.
+    pub(crate) fn rest_for_requests(&self, rest: Duration) -> Option<Duration> {
+        let millis = (rest.as_secs_f64() * 1e3 * self.shares(Instant::now()).requests + 0.25) as u64;
+        (millis > 0).then(|| Duration::from_millis(millis))
     }
 }
 
@@ -148,7 +185,7 @@ mod tests {
         load.watch(Box::new(move || Times { running: began.elapsed(), waiting: Duration::ZERO }));
         load.watch(Box::new(move || Times { running: Duration::ZERO, waiting: began.elapsed() / 4 }));
         tokio::time::sleep(SMOOTHING).await;
-        let Shares { busy, waiting } = load.shares(Instant::now());
+        let Shares { busy, waiting, .. } = load.shares(Instant::now());
         assert_eq!((busy, waiting), (1.0, 0.25));
     }
 

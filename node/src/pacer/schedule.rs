@@ -89,7 +89,7 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    const SATURATED: Shares = Shares { busy: 1.0, waiting: 0.5 };
+    const SATURATED: Shares = Shares { busy: 1.0, waiting: 0.5, requests: 1.0 };
 
     fn pause_ms(kind: Wave, load: Shares, operations: usize) -> u128 {
         let now = Instant::now();

@@ -1,7 +1,7 @@
 //! Transactions over several shards: coordinators that die after each of their steps, shards that lose their leaders, and
 //! requests that meet an undecided transaction.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -9,6 +9,7 @@ use wardlock_client::{Client, Error, TxnError};
 use wardlock_link::random;
 use wardlock_placement::{GroupId, hash_name};
 use wardlock_protocol::*;
+use wardlock_sim::{clients::mortal::Mortal, environment};
 
 use crate::support::{Cluster, TIMEOUT, acquire, holder_count, key, open_session, paused};
 
@@ -108,6 +109,45 @@ fn a_coordinator_may_die_after_any_step() {
                 client.config(path.as_str()).put("text/plain", b"next").await.expect("the path is free");
             }
             assert!(begun.elapsed() < Duration::from_secs(5), "it took {:?} after {steps} steps", begun.elapsed());
+        }
+    });
+}
+
+#[test]
+fn a_coordinator_that_stages_may_die_after_any_message() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let (client, process) = (cluster.client().await, Mortal::new(cluster.network.attach_client(7)));
+        let coordinator = environment::client(Arc::clone(&process) as _, cluster.seeds(), Arc::clone(&cluster.clock));
+        // The record, the other part, the other part's commit, and the decision.
+        for messages in 0..=4 {
+            let paths = apart(&client, &format!("stages/{messages}"));
+            let put = |client: &Client, value: &'static [u8]| {
+                let (client, [a, b]) = (client.clone(), paths.clone());
+                async move { client.txn().put(&a, "t/t", value).put(&b, "t/t", value).commit().await }
+            };
+            process.die_after(None);
+            put(&coordinator, b"old").await.expect("the coordinator learns the times of the shards");
+            sleep(Duration::from_millis(100)).await;
+
+            process.die_after(Some(messages));
+            let (began, answer) = (Instant::now(), tokio::spawn(put(&coordinator, b"new")));
+            sleep(Duration::from_millis(100)).await;
+            let is_staged = messages >= 2;
+            assert_eq!(answer.is_finished(), is_staged, "after {messages} messages");
+            for path in &paths {
+                assert_eq!(read(&client, path).await, if is_staged { "new" } else { "old" }, "{path}");
+            }
+            put(&client, b"next").await.expect("the paths are free");
+            assert!(
+                began.elapsed() < Duration::from_secs(2),
+                "it took {:?} after {messages} messages",
+                began.elapsed()
+            );
+            assert_eq!(
+                answer.await.unwrap().map(drop),
+                if is_staged { Ok(()) } else { Err(Error::OutcomeUnknown.into()) }
+            );
         }
     });
 }

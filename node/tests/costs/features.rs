@@ -2,7 +2,7 @@
 //! `WARDLOCK_WRITE_COSTS=1` writes that file.
 //!
 //! The calls go through a gateway with an idempotency key, as the client libraries send them. *Requests* and *round
-//! trips* are those between the gateway and the shards. *Log entries* include those that follow the answer.
+//! trips* are those between the gateway and the shards. *Log entries* and requests include those that follow the answer.
 
 use std::{
     fmt::Write,
@@ -64,12 +64,22 @@ impl Meter {
 
     /// Makes a call, and adds its counts to the table.
     async fn count(&mut self, feature: &str, method: &str, path: &str, body: Value) -> Value {
+        self.count_series(feature, 1, method, path, body).await
+    }
+
+    /// The same for calls that follow each other at once.
+    async fn count_series(&mut self, feature: &str, calls: usize, method: &str, path: &str, body: Value) -> Value {
         let before = self.settled_entries().await;
         self.recorder.sent.lock().unwrap().clear();
-        let answer = self.call(method, path, body).await;
-        let mut sent = self.recorder.sent.lock().unwrap().clone();
+        let mut answer = Value::Null;
+        for _ in 0..calls {
+            answer = self.call(method, path, body.clone()).await;
+        }
+        let answered = Instant::now();
         let entries = self.settled_entries().await - before;
+        let mut sent = self.recorder.sent.lock().unwrap().clone();
         let requests = sent.len();
+        sent.retain(|at| *at < answered);
         sent.dedup();
         writeln!(self.table, "{feature:<52}{entries:>12}{requests:>10}{:>13}", sent.len()).unwrap();
         answer
@@ -97,11 +107,17 @@ async fn configuration(meter: &mut Meter, paths: &[String]) {
     meter.count("put a new value", "PUT", &url, json!({"value": "a", "keepType": true})).await;
     meter.count("put over a value", "PUT", &url, json!({"value": "b", "keepType": true})).await;
     meter.count("get", "GET", &url, Value::Null).await;
+    meter.count("put 500 KB", "PUT", "/config/large", json!({"value": "a".repeat(500_000)})).await;
     let tagged = ["{tag}/a".to_owned(), "{tag}/b".to_owned()];
     for (paths, place) in [(&tagged[..], "in one shard"), (&paths[..3], "in three shards")] {
-        let txn = |step: fn(&String) -> Value| json!({"success": Vec::from_iter(paths.iter().map(step))});
+        let txn =
+            |step: fn(&String) -> Value| json!({"success": Vec::from_iter(paths.iter().map(step)), "uniqueKey": true});
         let puts = txn(|path| json!({"op": "put", "path": path, "value": "c"}));
-        meter.count(&format!("a transaction that writes {place}"), "POST", "/txn", puts).await;
+        meter.count(&format!("a gateway's first transaction {place}"), "POST", "/txn", puts.clone()).await;
+        meter.count(&format!("a transaction that writes {place}"), "POST", "/txn", puts.clone()).await;
+        meter.count_series("the same, ten in a row", 10, "POST", "/txn", puts.clone()).await;
+        let keyed = json!({"success": puts["success"]});
+        meter.count("the same, with a key that may be reused", "POST", "/txn", keyed).await;
         let puts = txn(|path| json!({"op": "put", "path": path, "value": "d", "keepType": true}));
         meter.count("the same, keeping the types", "POST", "/txn", puts).await;
         let gets = txn(|path| json!({"op": "get", "path": path}));
@@ -109,6 +125,7 @@ async fn configuration(meter: &mut Meter, paths: &[String]) {
     }
     meter.count("list paths", "GET", "/config?prefix=app/", Value::Null).await;
     meter.count("read a prefix", "GET", "/config:snapshot?prefix=app/", Value::Null).await;
+    meter.count("read its paths", "GET", "/config:snapshot?prefix=app/&values=false", Value::Null).await;
     meter.count("delete", "DELETE", &url, Value::Null).await;
 }
 
@@ -123,12 +140,19 @@ async fn sessions(meter: &mut Meter, names: &[String]) {
     meter.count("release", "POST", "/locks/one/release", json!({"lockId": granted["lockId"]})).await;
     let (candidate, resigner) = (json!({"sessionId": session, "candidateId": "c"}), json!({"sessionId": session}));
     meter.count("campaign", "POST", "/leader/election/boss", candidate).await;
-    meter.count("resign", "POST", "/leader/boss/resign", resigner).await;
+    meter.count("resign by the session", "POST", "/leader/boss/resign", resigner).await;
+    let members: Vec<_> = names.iter().map(|name| json!({"lockName": format!("{{{name}}}/set")})).collect();
+    let set = json!({"sessionId": session, "locks": members, "seq": 1});
+    let held = meter.count("acquire locks in four shards", "POST", "/locks:acquire", set).await;
+    let held = held["locks"].as_array().expect("the grants").iter();
+    let held: Vec<_> = held.map(|lock| json!({"lockName": lock["lockName"], "lockId": lock["lockId"]})).collect();
+    meter.count("release them", "POST", "/locks:release", json!({"locks": held})).await;
     let (url, instance) =
         ("/services/web/instances/a", json!({"address": "10.0.0.1", "port": 80, "sessionId": session}));
     meter.count("register an instance", "PUT", url, instance).await;
     meter.count("look up a service", "GET", "/services/web", Value::Null).await;
     meter.count("deregister", "DELETE", url, Value::Null).await;
+    meter.count("close a session of four shards", "DELETE", &format!("/sessions/{session}"), Value::Null).await;
 }
 
 #[test]

@@ -13,13 +13,14 @@ pub(crate) mod outcome_parts;
 mod outcomes;
 pub(crate) mod services;
 pub(crate) mod sets;
+pub(crate) mod staged;
 pub(crate) mod txn;
 pub(crate) mod webhooks;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::{acquire::Acquire, outcomes::Outcome};
-use self::{config::*, convert::*, jobs::*, outcome_parts::*, services::*, sets::*, txn::*, webhooks::*};
+use self::{config::*, convert::*, jobs::*, outcome_parts::*, services::*, sets::*, staged::*, txn::*, webhooks::*};
 use crate::{ids::*, instance::Health, terms::*, waits::BreakDeadlock};
 
 /// The metadata with the create revision of an etcd key, if that is not its fencing token.
@@ -421,5 +422,21 @@ pub enum Command {
         earliest: WallMs,
         /// A majority of the clocks has not passed this time.
         latest: WallMs,
+    },
+
+    // Transactions that commit in one round.
+    /// Creates the record of a staged transaction. The outcomes are those of [`Command::BeginTxn`].
+    StageRecord(Box<StageRecord>),
+    /// Prepares a part of a staged transaction. The outcomes are those of [`Command::PrepareTxn`].
+    StagePart(StagePart),
+    /// Runs a branch of a committed part and unlocks it, but keeps its [`Promise`]. Without a branch it drops the part,
+    /// which a coordinator may ask for only if the record has refused or was never sent.
+    ApplyTxn(FinishTxn),
+    /// Asks for a part. The outcome is [`Outcome::Promised`], or [`Outcome::TxnOver`], after which the part is refused.
+    ProbeTxn {
+        /// The transaction.
+        id: TxnId,
+        /// The key of the shard.
+        key: Key,
     },
 }

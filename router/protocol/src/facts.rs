@@ -124,11 +124,16 @@ impl Command {
 
             Command::Transact(ask) => CommandFacts { key: ask.txn.first(), ..CLIENT.txn(&ask.txn).grows() },
             Command::BeginTxn(ask) => CLIENT.key(&ask.prepare.key).txn(&ask.prepare.txn).grows(),
-            Command::PrepareTxn(ask) => CLIENT.key(&ask.key).txn(&ask.txn).grows(),
+            Command::PrepareTxn(ask) | Command::StagePart(StagePart { prepare: ask, .. }) => {
+                CLIENT.key(&ask.key).txn(&ask.txn).grows()
+            }
             Command::DecideTxn(ask) => CLIENT.key(&ask.record),
             Command::CheckTxnStatus(ask) => LEADER.key(&ask.record),
             Command::FinishTxn(ask) => LEADER.key(&ask.key),
             Command::AckTxn(ask) => LEADER.key(&ask.record),
+            Command::StageRecord(ask) => CLIENT.key(&ask.begin.prepare.key).txn(&ask.begin.prepare.txn).grows(),
+            Command::ApplyTxn(ask) => CLIENT.key(&ask.key),
+            Command::ProbeTxn { key, .. } => LEADER.key(key),
         }
     }
 
@@ -204,6 +209,7 @@ impl Command {
             | Command::DropWebhook { key, .. }
             | Command::NumberWaiter { key, .. }
             | Command::ConfirmRun { key, .. }
+            | Command::ProbeTxn { key, .. }
             | Command::RecordKey { key, .. } => name(key),
             Command::Break { key, reason } | Command::BreakGrant { key, reason, .. } => name(key) + reason.len(),
             Command::Proclaim { key, value, .. } => name(key) + value.len(),
@@ -241,14 +247,12 @@ impl Command {
                 name(&ask.key) + positions(&ask.cursor) + POSITION * ask.settled.len() + dead + text(&ask.error)
             }
             Command::Transact(ask) => ask.txn.bytes(),
-            Command::BeginTxn(ask) => {
-                let others: usize = ask.others.iter().map(|key| limits::REQUEST_FIXED_BYTES + name(key)).sum();
-                others + prepare(&ask.prepare)
-            }
-            Command::PrepareTxn(ask) => prepare(ask),
+            Command::BeginTxn(ask) => begin(ask),
+            Command::StageRecord(ask) => limits::REQUEST_FIXED_BYTES + begin(&ask.begin) + ask.order.count(),
+            Command::PrepareTxn(ask) | Command::StagePart(StagePart { prepare: ask, .. }) => prepare(ask),
             Command::DecideTxn(ask) => name(&ask.record) + ask.commit.as_ref().map_or(0, |ran| 10 * ran.versions.len()),
             Command::CheckTxnStatus(ask) => name(&ask.record) + name(&ask.by),
-            Command::FinishTxn(ask) => name(&ask.key),
+            Command::FinishTxn(ask) | Command::ApplyTxn(ask) => name(&ask.key),
             Command::AckTxn(ask) => name(&ask.record) + name(&ask.by),
         };
         limits::REQUEST_FIXED_BYTES + texts
@@ -290,7 +294,8 @@ impl Command {
             Command::Advance(ask) => fields::advance(ask),
             Command::Transact(ask) => fields::transact(ask),
             Command::BeginTxn(ask) => fields::begin(ask),
-            Command::PrepareTxn(ask) => fields::prepare(ask),
+            Command::StageRecord(ask) => fields::stage(ask),
+            Command::PrepareTxn(ask) | Command::StagePart(StagePart { prepare: ask, .. }) => fields::prepare(ask),
             Command::DecideTxn(ask) => ask.commit.as_ref().is_none_or(|ran| ran.versions.len() <= limits::TXN_STEPS),
             Command::SetRange { .. }
             | Command::Tick
@@ -312,6 +317,8 @@ impl Command {
             | Command::CheckTxnStatus(_)
             | Command::FinishTxn(_)
             | Command::AckTxn(_)
+            | Command::ApplyTxn(_)
+            | Command::ProbeTxn { .. }
             | Command::RaiseVersion { .. }
             | Command::RaiseTokens { .. }
             | Command::AgreeOnTime { .. }
@@ -478,6 +485,11 @@ fn metadata(metadata: &Metadata) -> usize {
 fn set_webhook(ask: &SetWebhook) -> usize {
     let patterns = pattern_bytes(&ask.patterns);
     name(&ask.key) + ask.url.len() + ask.secret.expose().len() + patterns + positions(&ask.cursor)
+}
+
+fn begin(ask: &BeginTxn) -> usize {
+    let others: usize = ask.others.iter().map(|key| limits::REQUEST_FIXED_BYTES + name(key)).sum();
+    others + prepare(&ask.prepare)
 }
 
 fn prepare(ask: &PrepareTxn) -> usize {

@@ -251,6 +251,11 @@ pub fn begin(ask: &BeginTxn) -> bool {
     prepare(&ask.prepare) && ask.others.len() < limits::TXN_STEPS
 }
 
+/// The record of a staged transaction. It keeps the other shards in a set, so their parts must be in that order.
+pub fn stage(ask: &StageRecord) -> bool {
+    begin(&ask.begin) && ask.begin.others.is_sorted_by(|a, b| a < b) && ask.order.count() <= limits::TXN_STEPS
+}
+
 pub(crate) fn break_deadlock(ask: &BreakDeadlock) -> bool {
     matches!(ask.key.kind, Kind::Lock | Kind::Election)
         && ask.cycle.steps.len() <= limits::CIRCLE

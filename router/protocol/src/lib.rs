@@ -28,7 +28,7 @@ mod waits;
 pub use blob::Blob;
 pub use commands::{
     Acquire, Batch, CREATE_REVISION, Command, Outcome, config::*, convert::*, jobs::*, outcome_parts::*, services::*,
-    sets::*, txn::*, webhooks::*,
+    sets::*, staged::*, txn::*, webhooks::*,
 };
 pub use event::*;
 pub use facts::{CommandFacts, QueryTarget};

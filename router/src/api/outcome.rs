@@ -120,6 +120,7 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
         | Outcome::Pending { .. }
         | Outcome::Configured(_)
         | Outcome::Created(_)
+        | Outcome::Promised(_)
         | Outcome::VersionMismatch { .. }
         | Outcome::NoConfig
         | Outcome::Registered(_)

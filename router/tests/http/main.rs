@@ -5,6 +5,7 @@ mod authority;
 mod support;
 
 mod api;
+mod attached;
 mod batch;
 mod bodies;
 mod cluster;

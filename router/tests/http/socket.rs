@@ -38,14 +38,14 @@ use crate::{
 
 const URL: &str = "ws://localhost/api/v1/socket";
 
-struct Socket<S = DuplexStream>(WebSocketStream<S>);
+pub(crate) struct Socket<S = DuplexStream>(pub(crate) WebSocketStream<S>);
 
 fn connect(gateway: Gateway<Fake>) -> (DuplexStream, JoinHandle<()>) {
     let (client, server) = tokio::io::duplex(64 << 10);
     (client, tokio::spawn(async move { serve_stream(server, gateway, &ServerConfig::default()).await }))
 }
 
-async fn open(fake: &Fake) -> Socket {
+pub(crate) async fn open(fake: &Fake) -> Socket {
     Socket(client_async(URL, connect(fake.gateway()).0).await.unwrap().0)
 }
 
@@ -93,7 +93,7 @@ fn keep_alive(id: u64) -> Value {
 }
 
 /// The id, the status and the code of an answer.
-fn brief(answer: &Value) -> (Option<u64>, u64, &str) {
+pub(crate) fn brief(answer: &Value) -> (Option<u64>, u64, &str) {
     (answer["id"].as_u64(), answer["status"].as_u64().unwrap(), answer["body"]["code"].as_str().unwrap_or_default())
 }
 

@@ -219,6 +219,9 @@ fn transactions(key: &Key, lock_id: LockId) -> Vec<Command> {
     let (id, request, record, by) = (TxnId::new(WallMs(1), 1), 7, path("a"), path("b"));
     let prepare = |part, key: &Key| PrepareTxn { id, part, key: key.clone(), record: record.clone(), txn: txn.clone() };
     let commit = Some(Ran { success: true, versions: vec![Version(1), Version(0)] });
+    let staged = |part, key: &Key| PrepareTxn { id: id.again(), ..prepare(part, key) };
+    let begin = BeginTxn { request: 9, others: vec![by.clone()], bytes: 0, prepare: staged(0, &record) };
+    let order = StepOrder { success: vec![0, 1], failure: vec![0] };
     vec![
         Command::Transact(Transact { request: 8, txn: txn.clone() }),
         Command::BeginTxn(BeginTxn { request, others: vec![by.clone()], bytes: 0, prepare: prepare(0, &record) }),
@@ -226,7 +229,11 @@ fn transactions(key: &Key, lock_id: LockId) -> Vec<Command> {
         Command::DecideTxn(DecideTxn { id, request, record: record.clone(), begun: Stamp(0), commit }),
         Command::CheckTxnStatus(CheckTxnStatus { id, record: record.clone(), by: by.clone() }),
         Command::FinishTxn(FinishTxn { id, key: by.clone(), success: Some(true) }),
-        Command::AckTxn(AckTxn { id, record, by }),
+        Command::AckTxn(AckTxn { id, record: record.clone(), by: by.clone() }),
+        Command::StagePart(StagePart { known: Stamp(0), prepare: staged(1, &by) }),
+        Command::ApplyTxn(FinishTxn { id: id.again(), key: by.clone(), success: Some(false) }),
+        Command::ProbeTxn { id: id.again(), key: by.clone() },
+        Command::StageRecord(Box::new(StageRecord { known: Stamp(0), begin, order })),
     ]
 }
 

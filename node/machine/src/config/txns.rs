@@ -17,6 +17,7 @@
 //! 3. A part ends once. Late messages for an ended transaction are refused. A part that arrives when even its end is
 //!    forgotten is aborted, because the record has no unconfirmed notice for its shard.
 //! 4. Two transactions never hold incompatible locks.
+//! 5. The record of a staged transaction does not time out, and an applied part keeps its promise until it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,9 @@ use crate::{
     collections::shared_map::SharedMap,
     sessions::dedup::{DedupTable, TxnDedup},
 };
+
+/// The number of a part that has run, and of which only its promise is left. A transaction has fewer parts.
+pub(crate) const APPLIED: u8 = u8::MAX;
 
 /// A prepared part.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,6 +44,17 @@ pub(crate) struct PreparedPart {
     /// The version that each step reads or writes, those of `success` first. The versions to write are promised to this
     /// part.
     pub(crate) versions: Vec<Version>,
+}
+
+impl PreparedPart {
+    /// Whether it is a part of a staged transaction that has run, and is only kept for its promise.
+    pub(crate) fn is_applied(&self) -> bool {
+        self.ask.txn.count() == 0 && self.ask.part == APPLIED
+    }
+
+    pub(crate) fn promise(&self) -> Promise {
+        Promise { holds: self.holds, versions: self.versions.clone() }
+    }
 }
 
 /// The record of a transaction, with the shards that have not confirmed the decision. An aborted transaction has none.
@@ -89,6 +104,9 @@ pub(crate) struct Txns {
     /// The transactions that have ended here.
     pub(crate) over: DedupTable<()>,
     pub(crate) answers: TxnDedup,
+    /// The undecided records that are staged. A snapshot has them behind the state of cluster version 7.
+    #[serde(skip)]
+    pub(crate) staged: SharedMap<TxnId, StepOrder>,
     /// Index: the locked paths.
     #[serde(skip)]
     pub(crate) marks: BTreeMap<Name, PathLock>,
@@ -98,7 +116,7 @@ pub(crate) struct Txns {
     /// Index: the parts by age.
     #[serde(skip)]
     pub(crate) standing: BTreeSet<(Stamp, TxnId, u8)>,
-    /// Index: the pending records, by the end of their time.
+    /// Index: the pending records that are not staged, by the end of their time.
     #[serde(skip)]
     pub(crate) pending: BTreeSet<(Stamp, TxnId)>,
     /// Index: the size of the parts and the records.
@@ -109,8 +127,8 @@ pub(crate) struct Txns {
 impl Txns {
     /// A clone for a snapshot, in O(1).
     pub(crate) fn without_indexes(&self) -> Txns {
-        let (parts, records) = (self.parts.clone(), self.records.clone());
-        Txns { parts, records, over: self.over.clone(), answers: self.answers.clone(), ..Txns::default() }
+        let (parts, records, staged) = (self.parts.clone(), self.records.clone(), self.staged.clone());
+        Txns { parts, records, staged, over: self.over.clone(), answers: self.answers.clone(), ..Txns::default() }
     }
 
     /// Whether there are neither parts nor records.
@@ -132,6 +150,11 @@ impl Txns {
     /// The number of prepared parts.
     pub(crate) fn len(&self) -> usize {
         self.parts.len()
+    }
+
+    /// The parts of one transaction.
+    pub(crate) fn parts_of(&self, id: TxnId) -> impl Iterator<Item = (&(TxnId, u8), &PreparedPart)> {
+        self.parts.range((id, 0)..=(id, u8::MAX))
     }
 
     /// The first transaction that pins a grant.
@@ -166,7 +189,7 @@ impl Txns {
         if success.is_empty() && failure.is_empty() {
             return false;
         }
-        let parts = self.parts.range((ask.id, 0)..=(ask.id, u8::MAX)).map(|(_, part)| &part.ask);
+        let parts = self.parts_of(ask.id).map(|(_, part)| &part.ask);
         parts.filter(|other| other.part != ask.part).any(|other| {
             written(&other.txn.success).any(|path| success.contains(path))
                 || written(&other.txn.failure).any(|path| failure.contains(path))
@@ -222,7 +245,7 @@ impl Txns {
 
     pub(crate) fn enter(&mut self, id: TxnId, record: Record) {
         self.bytes += record.bytes();
-        if record.committed.is_none() {
+        if record.committed.is_none() && !self.staged.contains_key(&id) {
             self.pending.insert((record.until, id));
         }
         self.records.insert(id, record);
@@ -232,6 +255,7 @@ impl Txns {
         let record = self.records.remove(&id)?;
         self.bytes -= record.bytes();
         self.pending.remove(&(record.until, id));
+        self.staged.remove(&id);
         Some(record)
     }
 

@@ -191,6 +191,22 @@ impl Configs {
         self.live.range((from, Bound::Unbounded))
     }
 
+    /// The same with their present values. It walks the stored paths, which saves a search for each, and lets the index
+    /// skip the deleted ones.
+    pub(crate) fn present(&self, from: Bound<Name>) -> impl Iterator<Item = (&Name, &Entry)> {
+        let mut stored = self.paths.range((from, Bound::Unbounded));
+        std::iter::from_fn(move || {
+            loop {
+                let (path, versions) = stored.next()?;
+                if let Some(entry) = versions.current() {
+                    return Some((path, entry));
+                }
+                let next = self.paths(Bound::Excluded(path.clone())).next()?;
+                stored = self.paths.range((Bound::Included(next.clone()), Bound::Unbounded));
+            }
+        })
+    }
+
     /// The version that the next change of a path gets.
     pub(crate) fn next_version(&self, path: &Name) -> Version {
         Version(self.paths.get(path).map_or(self.floor, |versions| versions.last().version).0 + 1)

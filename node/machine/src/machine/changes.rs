@@ -22,9 +22,8 @@ impl Machine {
         let (mut values, mut left) = (Vec::new(), bytes.min(limits::ANSWER_BYTES));
         let pattern = Pattern { kind: Kind::Config, name: prefix.to_owned(), prefix: true };
         let settled = self.undecided(&[pattern], viewer).is_empty().then(|| self.manager.events.last_marked());
-        let range = |from| self.configs.paths(from).map(|path| (path, ()));
-        for (path, ()) in seen(viewer, Kind::Config, prefix, after, range) {
-            let Some(view) = self.configs.current(path).map(|entry| entry.view(path, with_values)) else { continue };
+        for (path, entry) in seen(viewer, Kind::Config, prefix, after, |from| self.configs.present(from)) {
+            let view = entry.view(path, with_values);
             if values.len() >= limit.min(limits::SCAN) || view.bytes() > left {
                 return Answer::Values { values, more: true, settled };
             }

@@ -73,13 +73,16 @@ impl Cut {
     pub fn preserve(&mut self, machine: &Machine, command: &Command) {
         match command {
             Command::Configure(ask) => self.preserve_path(machine, &ask.key.name),
-            Command::Transact(Transact { txn, .. })
-            | Command::PrepareTxn(PrepareTxn { txn, .. })
-            | Command::BeginTxn(BeginTxn { prepare: PrepareTxn { txn, .. }, .. }) => {
-                txn.paths().filter(|(_, writes)| *writes).for_each(|(path, _)| self.preserve_path(machine, path));
+            // A staged part can be older than the cut, if its record was held back.
+            Command::FinishTxn(ask) | Command::ApplyTxn(ask) => {
+                machine.txns.parts_of(ask.id).for_each(|(_, part)| self.preserve_writes(machine, &part.ask.txn));
             }
-            _ => {}
+            _ => command.txn().into_iter().for_each(|txn| self.preserve_writes(machine, txn)),
         }
+    }
+
+    fn preserve_writes(&mut self, machine: &Machine, txn: &Txn) {
+        txn.paths().filter(|(_, writes)| *writes).for_each(|(path, _)| self.preserve_path(machine, path));
     }
 
     fn preserve_path(&mut self, machine: &Machine, path: &Name) {

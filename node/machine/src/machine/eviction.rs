@@ -36,13 +36,10 @@ impl Machine {
             | Command::DropWebhook { request, .. }
             | Command::SettleDead(SettleDead { request, .. }) => (Scope::Webhooks, *request, Outcome::TooOld),
             Command::SetOwnedWebhook { webhook, .. } => (Scope::Webhooks, webhook.request, Outcome::TooOld),
-            Command::Transact(Transact { request, .. }) | Command::BeginTxn(BeginTxn { request, .. }) => {
-                (Scope::Txns, *request, Outcome::TooOld)
-            }
             Command::OpenSession { session, .. } | Command::OpenOwnedSession { session, .. } => {
                 (Scope::Opens, session.0, Outcome::Ended)
             }
-            _ => return None,
+            _ => (Scope::Txns, command.txn_request()?, Outcome::TooOld),
         };
         self.manager.evicted.contains(scope, request, self.now()).then_some(outcome)
     }

@@ -146,7 +146,7 @@ impl Machine {
         let (txn, is_whole) = match command {
             Command::Configure(ask) if ask.key.name.as_str().starts_with(prefix) => return self.added_by_change(ask),
             Command::Transact(ask) => (&ask.txn, true),
-            Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask) => (&ask.txn, false),
+            _ if let Some(ask) = command.txn_part() => (&ask.txn, false),
             _ => return 0,
         };
         let [success, failure] = [&txn.success, &txn.failure].map(|steps| self.added_by_steps(steps, prefix));
@@ -207,7 +207,7 @@ impl Machine {
                 self.webhooks.answers.has(*request, now)
             }
             Command::Transact(_) => self.is_txn_retry(command),
-            Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask) => {
+            _ if let Some(ask) = command.txn_part() => {
                 self.is_txn_retry(command) || self.txns.parts.contains_key(&(ask.id, ask.part))
             }
             Command::Proclaim { lock_id, request, .. } => {

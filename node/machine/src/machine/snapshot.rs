@@ -143,6 +143,9 @@ impl Machine {
         let past_holders = if version == VERSION { steps.decode()? } else { PastHolders::default() };
         ensure(version < VERSION || restored.events.restore_marks(steps.decode()?), "the transactions of events")?;
         ensure(version < VERSION || restored.webhooks.restore_owed(steps.decode()?), "the notices of webhooks")?;
+        if version == VERSION {
+            restored.txns.staged = steps.decode()?;
+        }
         if steps.left > 0 {
             return Err(RestoreError::Trailing(steps.left));
         }

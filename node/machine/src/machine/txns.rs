@@ -8,6 +8,8 @@ use crate::{
 };
 
 mod commands;
+mod conflicts;
+mod staged;
 mod steps;
 
 impl Machine {
@@ -30,7 +32,9 @@ impl Machine {
             let ask = &part.ask;
             let steps = ask.txn.success.len() + ask.txn.failure.len();
             let own = at == (ask.id, ask.part) && fields::prepare(ask) && part.since <= now;
-            if !own || part.versions.len() != steps || txns.in_the_way(&ask.txn, Some(at.0)).is_some() {
+            let has_versions =
+                part.versions.len() == steps || part.is_applied() && part.versions.len() <= limits::TXN_STEPS;
+            if !own || !has_versions || txns.in_the_way(&ask.txn, Some(at.0)).is_some() {
                 return false;
             }
             if txns.writes_twice(ask) {
@@ -45,6 +49,13 @@ impl Machine {
             }
             txns.index(at, &part);
             txns.parts.insert(at, part);
+        }
+        let is_staged = |(id, order): (&TxnId, &StepOrder)| {
+            let is_pending = txns.records.get(id).is_some_and(|record| record.committed.is_none());
+            is_pending && txns.parts_of(*id).next().is_some() && order.count() <= limits::TXN_STEPS
+        };
+        if !txns.staged.iter().all(is_staged) {
+            return false;
         }
         self.txns = txns;
         let parts: Vec<(TxnId, u8)> = self.txns.parts.keys().copied().collect();

@@ -118,11 +118,8 @@ impl Machine {
                 )
             }
             Query::Configs { prefix, after, limit } => {
-                let range = |from| self.configs.paths(from).map(|path| (path, ()));
-                let paths = seen(viewer, Kind::Config, prefix, after.as_deref(), range).take(page(*limit));
-                Answer::Configs(
-                    paths.filter_map(|(path, ())| Some(self.configs.current(path)?.view(path, false))).collect(),
-                )
+                let paths = seen(viewer, Kind::Config, prefix, after.as_deref(), |from| self.configs.present(from));
+                Answer::Configs(paths.take(page(*limit)).map(|(path, entry)| entry.view(path, false)).collect())
             }
             Query::Service { key, healthy, tag, after, limit } => {
                 Answer::Service(self.service_page(key, *healthy, tag.as_deref(), after.as_deref(), page(*limit)))

@@ -95,6 +95,14 @@ impl<A: Clone> DedupTable<A> {
         self.between(request, request, now).next().is_some()
     }
 
+    /// Whether every outcome that was stored at `since` or later is still here.
+    pub(crate) fn has_all_since(&self, since: Stamp, now: Stamp) -> bool {
+        let until = since.after(limits::KEY_LIFE);
+        // Only a full table evicts, and then its oldest outcome.
+        let has_room = self.answered.len() < limits::KEYS_PER_SHARD;
+        since <= now && now < until && (has_room || self.answered.front().is_some_and(|(first, _)| *first < until))
+    }
+
     /// Whether a decoded table is possible at `now`.
     pub(crate) fn is_sound(&self, now: Stamp) -> bool {
         let life = now.after(limits::KEY_LIFE);

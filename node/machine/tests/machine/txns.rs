@@ -316,3 +316,32 @@ fn a_damaged_transaction_is_refused_or_ends() {
         }
     });
 }
+
+#[test]
+fn a_staged_part_is_refused_if_the_shard_may_have_forgotten_its_end() {
+    let stage = |shard: &mut Shard, number, known| {
+        let txn = Txn { success: vec![step(&format!("p{number}"), Act::Delete)], ..Txn::default() };
+        let prepare = PrepareTxn { id: id(number), part: 1, key: path("k"), record: path("r"), txn };
+        matches!(shard.one(Command::StagePart(StagePart { known: Stamp(known), prepare })), Outcome::Prepared(_))
+    };
+    let probe = |shard: &mut Shard, number| shard.one(Command::ProbeTxn { id: id(number), key: path("k") });
+    for is_evicted in [false, true] {
+        let mut shard = Shard::new();
+        shard.one(Command::RaiseVersion { cluster_version: 8 });
+        shard.now = 10;
+        assert_eq!(probe(&mut shard, 1), Outcome::TxnOver);
+        assert!(!stage(&mut shard, 1, 5), "a probe has missed it");
+        assert!(stage(&mut shard, 2, 5));
+
+        shard.now = if is_evicted { 20 } else { 10 + limits::KEY_LIFE.0 };
+        if is_evicted {
+            (0..limits::KEYS_PER_SHARD as u64).for_each(|number| drop(probe(&mut shard, 100 + number)));
+        }
+        assert!(!stage(&mut shard, 1, 5), "its end is forgotten");
+        assert!(stage(&mut shard, 2, 5), "a retry finds its part");
+        shard.now += 1;
+        let now = shard.now;
+        assert!(stage(&mut shard, 3, now));
+        assert!(!stage(&mut shard, 4, now + 1), "that time is of another shard");
+    }
+}

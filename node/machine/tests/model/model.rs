@@ -217,6 +217,10 @@ impl Model {
             | Command::DecideTxn(_)
             | Command::CheckTxnStatus(_)
             | Command::FinishTxn(_)
+            | Command::StageRecord(_)
+            | Command::StagePart(_)
+            | Command::ApplyTxn(_)
+            | Command::ProbeTxn { .. }
             | Command::AckTxn(_) => panic!("the test `txns` has the model of transactions"),
             Command::AgreeOnTime { .. }
             | Command::ClaimJob(_)

@@ -103,6 +103,10 @@ struct Tally {
     settled: usize,
     late: usize,
     pinned: usize,
+    /// Staged transactions: answered by their coordinators, and committed or aborted without them.
+    staged: usize,
+    recovered: usize,
+    refused: usize,
 }
 
 fn acts() -> impl Strategy<Value = Vec<Act4>> {
@@ -142,9 +146,12 @@ fn the_histories_reach_every_transaction_outcome() {
         all.settled += tally.settled;
         all.late += tally.late;
         all.pinned += tally.pinned;
+        all.staged += tally.staged;
+        all.recovered += tally.recovered;
+        all.refused += tally.refused;
     }
     println!("{all:?}");
-    let Tally { committed, alone, conflicts, waits, given_up, settled, late, pinned } = all;
+    let Tally { committed, alone, conflicts, waits, given_up, settled, late, pinned, staged, recovered, refused } = all;
     for (what, count) in [
         ("committed", committed),
         ("alone", alone),
@@ -154,6 +161,9 @@ fn the_histories_reach_every_transaction_outcome() {
         ("settled", settled),
         ("late", late),
         ("pinned", pinned),
+        ("staged", staged),
+        ("recovered", recovered),
+        ("refused", refused),
     ] {
         assert!(count >= 20, "{what}: only {count}");
     }

@@ -1,5 +1,7 @@
 //! Coordinators, shards and lost messages.
 
+mod staged;
+
 use std::collections::BTreeMap;
 
 use wardlock_machine::*;
@@ -17,6 +19,64 @@ struct Job {
     prepared: BTreeMap<usize, Prepared>,
     /// The transaction conflicts or is over, so the coordinator aborts it and starts again.
     failed: bool,
+    /// If the attempt is staged, a time of the shards from before its first message.
+    known: Option<Stamp>,
+}
+
+impl Job {
+    fn record(&self) -> Key {
+        self.txn.first().expect("it has a comparison").clone()
+    }
+
+    fn key(&self, of: usize) -> Key {
+        self.txn.keys().find(|key| shard(key) == of).expect("a key").clone()
+    }
+
+    fn part(&self, of: usize) -> PrepareTxn {
+        let txn = Txn {
+            compare: self.txn.compare.iter().filter(|c| shard(&c.key) == of).cloned().collect(),
+            success: self.txn.success.iter().filter(|s| shard(&s.key) == of).cloned().collect(),
+            failure: self.txn.failure.iter().filter(|s| shard(&s.key) == of).cloned().collect(),
+        };
+        PrepareTxn { id: self.id, part: of as u8, key: self.key(of), record: self.record(), txn }
+    }
+
+    fn begin(&self) -> BeginTxn {
+        let mut others: Vec<Key> = self.shards[1..].iter().map(|shard| self.key(*shard)).collect();
+        others.sort();
+        BeginTxn { request: self.request, others, bytes: 0, prepare: self.part(self.shards[0]) }
+    }
+
+    fn decide(&self, begun: Stamp, commit: Option<Ran>) -> Command {
+        Command::DecideTxn(DecideTxn { id: self.id, request: self.request, record: self.record(), begun, commit })
+    }
+
+    /// One of the shards that have not prepared their parts.
+    fn missing(&self, pick: usize) -> Option<usize> {
+        let missing: Vec<usize> = self.shards.iter().copied().filter(|s| !self.prepared.contains_key(s)).collect();
+        missing.get(pick % missing.len().max(1)).copied()
+    }
+
+    /// The results, once all parts are prepared.
+    fn results(&self) -> (Ran, Vec<Option<Vec<u8>>>) {
+        let success = self.prepared.values().all(|part| part.holds);
+        let steps = if success { &self.txn.success } else { &self.txn.failure };
+        let mut taken = BTreeMap::<usize, usize>::new();
+        let (mut versions, mut found) = (Vec::new(), Vec::new());
+        for step in steps {
+            let part = &self.prepared[&shard(&step.key)];
+            let branch = if success { &part.success } else { &part.failure };
+            let place = taken.entry(shard(&step.key)).or_default();
+            versions.push(branch.versions[*place]);
+            found.push(branch.found[*place].clone());
+            *place += 1;
+        }
+        (Ran { success, versions }, contents(&found))
+    }
+
+    fn again(self) -> Job {
+        Job { id: self.id.again(), prepared: BTreeMap::new(), failed: false, known: None, ..self }
+    }
 }
 
 pub(super) struct World {
@@ -28,6 +88,7 @@ pub(super) struct World {
     sent: Vec<Command>,
     /// Notices of aborted transactions.
     aborted: Vec<DecisionNotice>,
+    staged: staged::Staged,
     requests: u128,
     tally: Tally,
 }
@@ -37,7 +98,7 @@ fn contents(found: &[Option<Content>]) -> Vec<Option<Vec<u8>>> {
 }
 
 impl World {
-    fn new() -> World {
+    fn new(has_version_8: bool) -> World {
         let mut world = World {
             machines: vec![Machine::new(); SHARDS],
             model: Model::default(),
@@ -45,6 +106,7 @@ impl World {
             jobs: Vec::new(),
             sent: Vec::new(),
             aborted: Vec::new(),
+            staged: staged::Staged::default(),
             requests: 0,
             tally: Tally::default(),
         };
@@ -53,6 +115,9 @@ impl World {
             let range =
                 Command::SetRange { first: 0, last: u64::MAX, epoch: RangeEpoch(1), incarnation: Incarnation(1) };
             world.apply(shard, range);
+            if has_version_8 {
+                world.apply(shard, Command::RaiseVersion { cluster_version: 8 });
+            }
             world.apply(shard, Command::AdmitSession { session: SESSION, holder });
         }
         world
@@ -81,7 +146,8 @@ impl World {
             3..=7 => self.advance(usize::from(a), usize::from(b)),
             8 => self.change(a, b),
             9 => self.hold(usize::from(a) % SHARDS),
-            10 => self.tell(usize::from(a) % SHARDS, b),
+            10 if c.is_multiple_of(2) => self.tell(usize::from(a) % SHARDS, b),
+            10 => self.deliver(usize::from(a), b),
             11 => self.late(usize::from(a) << 8 | usize::from(b)),
             12 => {
                 // A coordinator fails.
@@ -94,6 +160,7 @@ impl World {
                 self.now += u64::from(a) * 4;
                 (0..SHARDS).for_each(|shard| drop(self.apply(shard, Command::Tick)));
                 self.settle();
+                self.probe(b);
             }
             14 => self.read(a),
             _ => {
@@ -158,7 +225,8 @@ impl World {
         if shards.len() > 1 {
             // Clocks differ, so a later transaction may have an older id.
             let id = TxnId::new(WallMs(self.now + u64::from(c)), request as u64);
-            return self.jobs.push(Job { txn, id, request, shards, prepared: BTreeMap::new(), failed: false });
+            let known = self.may_stage(id, &txn, a ^ b ^ c);
+            return self.jobs.push(Job { txn, id, request, shards, prepared: BTreeMap::new(), failed: false, known });
         }
         let command = Command::Transact(Transact { request, txn: txn.clone() });
         self.sent.push(command.clone());
@@ -179,73 +247,24 @@ impl World {
         }
         let at = at % self.jobs.len();
         let mut job = self.jobs.swap_remove(at);
-        let record = job.txn.first().expect("it has a comparison").clone();
-        let of = |shard: usize| Txn {
-            compare: job.txn.compare.iter().filter(|c| self::shard(&c.key) == shard).cloned().collect(),
-            success: job.txn.success.iter().filter(|s| self::shard(&s.key) == shard).cloned().collect(),
-            failure: job.txn.failure.iter().filter(|s| self::shard(&s.key) == shard).cloned().collect(),
-        };
-        let key = |shard: usize| job.txn.keys().find(|key| self::shard(key) == shard).expect("a key").clone();
-        let ask = |shard: usize| PrepareTxn {
-            id: job.id,
-            part: shard as u8,
-            key: key(shard),
-            record: record.clone(),
-            txn: of(shard),
-        };
+        if let Some(known) = job.known {
+            return self.advance_staged(job, known, pick);
+        }
         let first = job.shards[0];
-        let decide = |begun, commit| {
-            Command::DecideTxn(DecideTxn { id: job.id, request: job.request, record: record.clone(), begun, commit })
-        };
         if job.failed {
-            let aborted = decide(Stamp(0), None);
-            self.sent.push(aborted.clone());
-            assert_eq!(self.apply(first, aborted), Outcome::TxnOver);
-            job = Job { id: job.id.again(), prepared: BTreeMap::new(), failed: false, ..job };
-            return self.jobs.push(job);
+            assert_eq!(self.send(job.decide(Stamp(0), None)), Outcome::TxnOver);
+            return self.jobs.push(job.again());
         }
-        let missing: Vec<usize> = job.shards.iter().copied().filter(|s| !job.prepared.contains_key(s)).collect();
-        if let Some(next) = missing.get(pick % missing.len().max(1)).copied() {
-            let (to, command) = match job.prepared.contains_key(&first) {
-                false => {
-                    let others = job.shards[1..].iter().map(|shard| key(*shard)).collect();
-                    (first, Command::BeginTxn(BeginTxn { request: job.request, others, bytes: 0, prepare: ask(first) }))
-                }
-                true => (next, Command::PrepareTxn(ask(next))),
-            };
-            self.sent.push(command.clone());
-            match self.apply(to, command) {
-                Outcome::Prepared(prepared) => drop(job.prepared.insert(to, prepared)),
-                Outcome::Locked(_) => self.tally.waits += 1,
-                Outcome::Conflict(other) => {
-                    assert!(other.is_older(job.id), "only a younger transaction aborts");
-                    self.tally.conflicts += 1;
-                    job.failed = true;
-                }
-                Outcome::TxnOver => job.failed = true,
-                other => panic!("{other:?}"),
-            }
-            return self.jobs.push(job);
+        if let Some(next) = job.missing(pick) {
+            let is_begun = job.prepared.contains_key(&first);
+            let command = if is_begun { Command::PrepareTxn(job.part(next)) } else { Command::BeginTxn(job.begin()) };
+            return self.prepare(job, command);
         }
-        let success = job.prepared.values().all(|part| part.holds);
-        let steps = if success { &job.txn.success } else { &job.txn.failure };
-        let mut taken = BTreeMap::<usize, usize>::new();
-        let (mut versions, mut found) = (Vec::new(), Vec::new());
-        for step in steps {
-            let part = &job.prepared[&shard(&step.key)];
-            let branch = if success { &part.success } else { &part.failure };
-            let place = taken.entry(shard(&step.key)).or_default();
-            versions.push(branch.versions[*place]);
-            found.push(branch.found[*place].clone());
-            *place += 1;
-        }
-        let ran = Ran { success, versions };
-        let commit = decide(job.prepared[&first].since, Some(ran.clone()));
-        self.sent.push(commit.clone());
-        match self.apply(first, commit) {
-            Outcome::Committed { success: branch } => {
-                assert_eq!(branch, success);
-                assert_eq!((ran, contents(&found)), self.model.run(&job.txn), "{:?}", job.txn);
+        let results = job.results();
+        match self.send(job.decide(job.prepared[&first].since, Some(results.0.clone()))) {
+            Outcome::Committed { success } => {
+                assert_eq!(success, results.0.success);
+                assert_eq!(results, self.model.run(&job.txn), "{:?}", job.txn);
                 self.tally.committed += 1;
             }
             Outcome::TxnOver => {
@@ -255,6 +274,30 @@ impl World {
             }
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Applies a message, which may arrive again later.
+    fn send(&mut self, command: Command) -> Outcome {
+        self.sent.push(command.clone());
+        self.apply(shard(command.key().expect("it has a key")), command)
+    }
+
+    /// Sends a part, and lets its coordinator go on.
+    fn prepare(&mut self, mut job: Job, command: Command) {
+        let to = shard(command.key().expect("it has a key"));
+        match self.send(command) {
+            Outcome::Prepared(prepared) => drop(job.prepared.insert(to, prepared)),
+            Outcome::Locked(_) => self.tally.waits += 1,
+            Outcome::Conflict(other) => {
+                assert!(other.is_older(job.id), "only a younger transaction aborts");
+                self.tally.conflicts += 1;
+                job.failed = true;
+            }
+            Outcome::TxnOver => job.failed = true,
+            Outcome::Transacted { .. } if self.is_recovered(job.id) => return,
+            other => panic!("{other:?}"),
+        }
+        self.jobs.push(job);
     }
 
     /// Changes a path outside of any transaction.
@@ -378,7 +421,7 @@ impl World {
     }
 
     pub(super) fn run(acts: &[Act4]) -> Tally {
-        let mut world = World::new();
+        let mut world = World::new(!acts[0].1.is_multiple_of(4));
         for act in acts {
             world.now += 1;
             world.step(*act);
@@ -388,7 +431,7 @@ impl World {
         // All coordinators fail, and the other parts of the protocol finish their work.
         world.jobs.clear();
         for _ in 0..6 {
-            world.step((13, 255, 0, 0));
+            world.step((13, 255, 1, 0));
             (0..SHARDS).for_each(|shard| world.tell(shard, 1));
         }
         for machine in &world.machines {

@@ -1,5 +1,6 @@
 //! Transfers keep the total: each read of all accounts in one transaction finds the same sum, and so does each
-//! backup, each snapshot, and each state of a cache. At the end no transaction blocks anything. This is the bank test of Jepsen.
+//! backup, each snapshot, and each state of a cache. An acknowledged transfer stays, and at the end no transaction
+//! blocks anything. This is the bank test of Jepsen.
 
 use super::{At, Check, FinalState, Verdict};
 use crate::{
@@ -17,6 +18,11 @@ impl Check for BankTotal {
     }
 
     fn event(&mut self, _: At, event: &Event) -> Verdict {
+        if let Event::TransferRead { path, written, read } = event
+            && read < written
+        {
+            return Err(format!("{path} has version {read} after a transfer that was acknowledged with {written}"));
+        }
         let (Event::Audited { amounts }
         | Event::BackedUp { amounts }
         | Event::Cached { amounts }
@@ -51,6 +57,8 @@ mod tests {
         assert_eq!(audited([100; 5]), Ok(()));
         assert_eq!(audited([90, 110, 100, 100, 100]), Ok(()));
         assert!(audited([90, 100, 100, 100, 100]).is_err());
+        let read = |read| BankTotal.event(At::ZERO, &Event::TransferRead { path: "b/1".into(), written: 3, read });
+        assert!(read(3).is_ok() && read(2).is_err());
         let end = |prepared| FinalState { prepared: [(GroupId(1), prepared)].into(), ..FinalState::default() };
         assert_eq!(BankTotal.end(&end(0)), Ok(()));
         assert!(BankTotal.end(&end(1)).is_err());

@@ -134,10 +134,18 @@ pub async fn observe(mut ctx: ClientContext) {
 
 /// A client, and its connection.
 pub(super) fn connect(ctx: &mut ClientContext) -> (Client, Arc<dyn Transport>) {
-    let clock = Arc::new(Drifting::new(ctx.random.random_range(-DRIFT_PPM..=DRIFT_PPM)));
+    let transport = attach(ctx);
+    (client_on(ctx, Arc::clone(&transport)), transport)
+}
+
+pub(super) fn attach(ctx: &mut ClientContext) -> Arc<dyn Transport> {
     ctx.connection = ctx.connection.max(u64::from(ctx.number));
-    let transport = ctx.network.attach_client(ctx.connection);
-    (environment::client(Arc::clone(&transport), ctx.seeds.iter().cloned(), clock), transport)
+    ctx.network.attach_client(ctx.connection)
+}
+
+pub(super) fn client_on(ctx: &mut ClientContext, transport: Arc<dyn Transport>) -> Client {
+    let clock = Arc::new(Drifting::new(ctx.random.random_range(-DRIFT_PPM..=DRIFT_PPM)));
+    environment::client(transport, ctx.seeds.iter().cloned(), clock)
 }
 
 impl ClientContext {

@@ -1,18 +1,26 @@
 //! Clients that transfer money between accounts in all shards, each time in one transaction, and clients that add up
-//! all accounts in one transaction. Some disconnect during a transfer.
+//! all accounts in one transaction. Some disconnect during a transfer, and some coordinators die at any of their steps.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 use wardlock_client::{Client, Error, TxnError};
 use wardlock_protocol::Version;
 
-use super::{ClientContext, Phase, millis, observers::connect};
+use super::{
+    ClientContext, Phase, millis,
+    mortal::Mortal,
+    observers::{attach, client_on},
+};
 use crate::{event::Event, run_log::RunLog};
 
 /// How long one transaction may take.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// A transfer without conflicts has fewer writes than this.
+const WRITES: u32 = 4;
+/// The time for which a coordinator stays dead, in which the shards must finish without it.
+const DEAD: Duration = Duration::from_millis(2_500);
 /// The number of accounts.
 pub const ACCOUNTS: u32 = 5;
 /// The amount of an account that was never written.
@@ -27,15 +35,21 @@ pub(super) fn account(number: u32) -> String {
 
 /// Works until the end of the run.
 pub async fn work(mut ctx: ClientContext) {
-    let (client, _own) = connect(&mut ctx);
+    let process = Mortal::new(attach(&mut ctx));
+    let client = client_on(&mut ctx, Arc::clone(&process) as _);
     while *ctx.phase.borrow() != Phase::Silent {
         ctx.still().await;
         if ctx.random.random_bool(0.2) {
             audit(&client, &ctx.run_log, TIMEOUT).await;
+        } else if ctx.random.random_bool(0.15) {
+            process.die_after(Some(ctx.random.random_range(1..WRITES)));
+            let _ = timeout(DEAD, transfer(&mut ctx, &client)).await;
+            sleep(DEAD).await;
+            process.die_after(None);
         } else {
             transfer(&mut ctx, &client).await;
         }
-        // Each transfer needs at least five commits. More of them would crowd out the other clients.
+        // Each transfer needs several commits. More of them would crowd out the other clients.
         sleep(millis(&mut ctx.random, 800)).await;
     }
 }
@@ -68,6 +82,7 @@ async fn transfer(ctx: &mut ClientContext, client: &Client) {
     let moved = ctx.random.random_range(1..=20);
     let leaves = ctx.random.random_bool(0.1).then(|| millis(&mut ctx.random, 60));
     let (from, to) = (account(from), account(to));
+    let run_log = &ctx.run_log;
     let moving = async {
         let read = client.txn().timeout(TIMEOUT).get(&from).get(&to).commit().await?;
         let [one, other] = &read.steps[..] else { return Ok(false) };
@@ -76,7 +91,15 @@ async fn transfer(ctx: &mut ClientContext, client: &Client) {
         let put = |amount: i64| amount.to_string().into_bytes();
         let txn = client.txn().timeout(TIMEOUT).version(&from, version(one.version));
         let txn = txn.version(&to, version(other.version)).put(&from, "text/plain", &put(has(one) - moved));
-        txn.put(&to, "text/plain", &put(has(other) + moved)).commit().await.map(|done| done.success)
+        let done = txn.put(&to, "text/plain", &put(has(other) + moved)).commit().await?;
+        for (path, step) in [&from, &to].into_iter().zip(&done.steps) {
+            // The read waits until the shard knows the decision.
+            if let Ok(found) = client.config(path.as_str()).timeout(TIMEOUT).get().await {
+                let (written, read) = (step.version.0, found.map_or(0, |found| found.version.0));
+                run_log.record(Event::TransferRead { path: path.clone(), written, read });
+            }
+        }
+        Ok(done.success)
     };
     let done = match leaves {
         // The transaction goes on without its client.

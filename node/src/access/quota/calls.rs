@@ -55,6 +55,7 @@ fn begins_call(command: &Command, covers: impl Fn(Option<&str>) -> bool) -> bool
         // These finish work that has begun. A set or a transaction counts with its own command, not with its key.
         Command::Claim { .. }
         | Command::DecideTxn(_)
+        | Command::ApplyTxn(_)
         | Command::Break { .. }
         | Command::BreakGrant { .. }
         | Command::DropWebhook { .. }
@@ -63,6 +64,7 @@ fn begins_call(command: &Command, covers: impl Fn(Option<&str>) -> bool) -> bool
         Command::BeginTxn(ask) if !ask.prepare.id.is_first_attempt() => false,
         // A transaction counts with its record, unless the quota does not cover that.
         Command::PrepareTxn(ask) if !ask.id.is_first_attempt() || covers(Some(ask.record.name.as_str())) => false,
+        Command::StagePart(ask) if covers(Some(ask.prepare.record.name.as_str())) => false,
         _ => covers(command.key().map(|key| key.name.as_str())),
     }
 }

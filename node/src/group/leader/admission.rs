@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use wardlock_link::Replier;
 use wardlock_machine::{Attachment, Machine, Viewer};
 use wardlock_protocol::{
-    Acquire, Answer, ClaimJob, Command, Limit, Millis, Outcome, Query, Register, Reserve, SessionId, WallMs, limits,
+    Acquire, Answer, ClaimJob, Command, DecideTxn, FinishTxn, Limit, Millis, Outcome, Query, Register, Reserve,
+    SessionId, TxnId, WallMs, limits,
 };
 use wardlock_wire::{LeaderAnswer, LeaderQuery, Op, Refusal, Response, SessionNearExpiry, ShardLoad};
 
@@ -69,6 +70,7 @@ impl Leader {
         let blocked = match &op {
             Op::Write(command) if !machine.is_txn_retry(command) => machine
                 .blocked_by_txn(command)
+                .filter(|blocked| !self.is_ending(blocked))
                 .or_else(|| self.queues.txn_waiters.blocked_by_older(command, now).map(Outcome::Conflict))
                 .or_else(|| self.numbered.admit(machine, command)),
             _ => None,
@@ -102,6 +104,11 @@ impl Leader {
                 self.queues.unattached.dropped(session);
                 self.enqueue(command, Recipient::Reply(reply));
             }
+            Op::Write(
+                command @ (Command::ApplyTxn(FinishTxn { id, .. })
+                | Command::FinishTxn(FinishTxn { id, .. })
+                | Command::DecideTxn(DecideTxn { id, .. })),
+            ) => self.queue_end_of_txn(machine, id, command, reply, now),
             Op::Write(command) if is_large(&command) => self.queues.large.push(command, reply, until),
             Op::Write(command) => self.enqueue(owned(command, Caller::of(&reply)), Recipient::Reply(reply)),
             Op::Read(query) => self.queue_read(PendingRead::Query(query, reply), bytes, witness.is_some()),
@@ -126,6 +133,27 @@ impl Leader {
             }
             Op::Backup(call) => self.admit_backup(machine, call, reply, now),
             Op::Stale { .. } => reply.send(Err(Refusal::Malformed("a stale read needs no leader".to_owned()))),
+        }
+    }
+
+    /// Whether the transaction that blocks a write ends before it in the log. The machine checks the write again.
+    fn is_ending(&self, blocked: &Outcome) -> bool {
+        matches!(blocked, Outcome::Locked(by) | Outcome::Conflict(by) if self.queues.txn_waiters.ending.contains(by))
+    }
+
+    /// Queues a command that ends a transaction. It is lazy if the coordinator has answered already, or if it only
+    /// cleans up.
+    fn queue_end_of_txn(&mut self, machine: &Machine, id: TxnId, command: Command, reply: Replier, now: Duration) {
+        let unlocks = machine.in_flight(id) == Some(id) && self.queues.txn_waiters.ending.insert(id);
+        let is_lazy = match &command {
+            Command::DecideTxn(decision) => decision.commit.is_some() && machine.is_staged(id),
+            Command::ApplyTxn(apply) => apply.success.is_some(),
+            _ => !unlocks,
+        };
+        if is_lazy {
+            self.queues.commands.push_lazy(command, Recipient::Reply(reply), now);
+        } else {
+            self.enqueue(command, Recipient::Reply(reply));
         }
     }
 

@@ -254,8 +254,7 @@ fn begins_change(machine: &Machine, command: &Command) -> bool {
     match command {
         Command::Configure(_) => true,
         Command::Transact(ask) => ask.txn.paths().any(|(_, writes)| writes),
-        Command::BeginTxn(ask) => !machine.has_txn_record(ask.prepare.id),
-        _ => false,
+        _ => command.txn_record().is_some_and(|ask| !machine.has_txn_record(ask.prepare.id)),
     }
 }
 

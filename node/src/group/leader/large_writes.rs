@@ -29,8 +29,7 @@ pub(super) struct LargeWrites {
 
 /// Whether a command waits for the budget.
 pub(in crate::group) fn is_large(command: &Command) -> bool {
-    let has_values =
-        matches!(command, Command::Configure(_) | Command::Transact(_) | Command::BeginTxn(_) | Command::PrepareTxn(_));
+    let has_values = matches!(command, Command::Configure(_)) || command.txn().is_some();
     has_values && command.size() > LARGE_BYTES
 }
 
@@ -82,6 +81,7 @@ impl Leader {
                 reply.send(Err(Refusal::Overloaded));
             } else {
                 used += bytes;
+                allowance.cover();
                 self.enqueue(command, Recipient::Reply(reply));
             }
         }

@@ -14,6 +14,9 @@ use crate::group::{
     backlog::Backlog, txn_waiters::TxnWaiters, unattached::UnattachedRequests, waiters::Waiters, watches::Watches,
 };
 
+/// The longest time for which a lazy command waits for others. It exceeds a client's pause between two transactions.
+const LAZY: Duration = Duration::from_millis(2);
+
 /// The queues of one leader.
 pub(in crate::group) struct Queues {
     /// Writes that wait for room in an entry.
@@ -107,17 +110,28 @@ impl Queues {
 pub(super) struct Commands {
     queue: VecDeque<(Command, Recipient)>,
     bytes: usize,
+    /// While all commands are lazy, the time at which they get an entry of their own.
+    pub(super) lazy_until: Option<Duration>,
 }
 
 impl Commands {
     pub(super) fn push(&mut self, command: Command, recipient: Recipient) {
         self.bytes += command.size();
         self.queue.push_back((command, recipient));
+        self.lazy_until = None;
+    }
+
+    /// Adds a command that no client waits for. It shares the entry of the next other command, if that comes soon.
+    pub(super) fn push_lazy(&mut self, command: Command, recipient: Recipient, now: Duration) {
+        let until = if self.queue.is_empty() { Some(now + LAZY) } else { self.lazy_until };
+        self.push(command, recipient);
+        self.lazy_until = until;
     }
 
     pub(super) fn pop(&mut self) -> Option<(Command, Recipient)> {
         let (command, recipient) = self.queue.pop_front()?;
         self.bytes -= command.size();
+        self.lazy_until = None;
         Some((command, recipient))
     }
 

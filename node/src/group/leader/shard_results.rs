@@ -1,5 +1,7 @@
 //! Results of a leader's calls to other shards: sessions get attached and dropped, transactions end.
 
+use std::time::Duration;
+
 use wardlock_link::Replier;
 use wardlock_machine::Machine;
 use wardlock_protocol::{AckTxn, Command, DecisionNotice, Outcome, SessionId};
@@ -67,7 +69,7 @@ impl Leader {
     }
 
     /// Acts on the result of a call. Returns the call if it must be repeated after a pause.
-    pub(crate) fn handle_shard_reply(&mut self, result: ShardReply) -> Option<ShardCall> {
+    pub(crate) fn handle_shard_reply(&mut self, result: ShardReply, now: Duration) -> Option<ShardCall> {
         match result {
             ShardReply::Attach(session, outcome) => {
                 self.shard_calls.attach_answered();
@@ -77,9 +79,9 @@ impl Leader {
                 self.shard_calls.session_dropped(session, shard);
                 self.enqueue(Command::Detached { session, shard }, Recipient::Nobody);
             }
-            ShardReply::TxnDecided(finish) => {
-                self.queues.txn_waiters.decided(finish.id);
-                self.enqueue(Command::FinishTxn(finish), Recipient::Nobody);
+            ShardReply::TxnDecided(id, decision) => {
+                self.queues.txn_waiters.decided(id);
+                self.enqueue(decision, Recipient::Nobody);
             }
             ShardReply::TxnFinished(notice, acknowledged) => {
                 self.shard_calls.txn_finished(&notice);
@@ -90,7 +92,7 @@ impl Leader {
                     (Some(_), true) => {
                         let DecisionNotice { finish, record } = notice;
                         let ack = AckTxn { id: finish.id, record, by: finish.key };
-                        self.enqueue(Command::AckTxn(ack), Recipient::Nobody);
+                        self.queues.commands.push_lazy(Command::AckTxn(ack), Recipient::Nobody, now);
                     }
                 }
             }

@@ -2,7 +2,8 @@
 //!
 //! A short request can ask for megabytes. Copying and encrypting hundreds of such answers occupies the thread that sends
 //! the heartbeats, and fills the connections that carry them, so leaders lose their shards. Large answers therefore leave
-//! through one queue, with pauses that grow when the thread is busy. Small answers overtake them.
+//! through one queue, with pauses that grow with the rate of small requests, and when the thread is busy.
+//! Small answers overtake them.
 //!
 //! The queue is short, because a client takes a late answer for a lost one. A read that does not fit is refused as
 //! overloaded before its answer is copied, and its client retries.
@@ -19,8 +20,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wardlock_link::{Replier, ReplyPacer};
-use wardlock_protocol::{Command, Query};
+use wardlock_protocol::Query;
 use wardlock_wire::{Op, Refusal, Response};
+
+use crate::pacer::load::Load;
 
 /// An answer of up to this size is sent at once.
 const SMALL_BYTES: usize = 16 << 10;
@@ -29,7 +32,7 @@ const CONNECTION_BYTES: usize = 8 << 20;
 const NODE_BYTES: usize = 24 << 20;
 /// The same for transactions, which have been applied and cannot simply run again.
 const TXN_BYTES: usize = 256 << 20;
-/// The bytes between two pauses, and the shortest pause for them. This limits a node to 250 MiB a second.
+/// The bytes between two pauses, and the pause for them beside many small requests, which limits a node to 250 MiB a second.
 const TURN_BYTES: usize = 512 << 10;
 const PAUSE: Duration = Duration::from_millis(2);
 /// A pause that ends later than this shows that the thread is busy, and is extended by the delay up to a limit.
@@ -56,7 +59,7 @@ pub(super) fn may_be_large(op: &Op) -> bool {
         // The search for deadlocks must go on under any load.
         Op::Read(Query::Waits { .. }) => false,
         Op::Read(_) | Op::Marked(_) | Op::Stale { .. } | Op::Watch { .. } | Op::LeaderQuery(_) => true,
-        Op::Write(command) => matches!(command, Command::Transact(_) | Command::BeginTxn(_) | Command::PrepareTxn(_)),
+        Op::Write(command) => command.txn().is_some(),
         // A backup asks for one page at a time.
         Op::KeepAlive { .. } | Op::ReadIndex | Op::Backup(_) => false,
     }
@@ -64,7 +67,7 @@ pub(super) fn may_be_large(op: &Op) -> bool {
 
 impl LargeAnswers {
     /// Sends the answers. Never returns.
-    pub(crate) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>, load: Arc<Load>) {
         let mut sent = 0;
         loop {
             let next = self.queue.lock().pop();
@@ -76,14 +79,18 @@ impl LargeAnswers {
                 reply.send(Err(Refusal::Overloaded));
                 continue;
             }
+            load.discount_large();
             let began = Instant::now();
             reply.send(Ok(response));
             sent += bytes;
             if sent >= TURN_BYTES {
-                let pause = PAUSE * (sent / TURN_BYTES) as u32;
+                let pause = load.rest_for_requests(PAUSE * (sent / TURN_BYTES) as u32);
                 sent %= TURN_BYTES;
-                sleep(pause).await;
-                if let Some(delay) = began.elapsed().checked_sub(pause + TIMER_SLACK) {
+                match pause {
+                    Some(pause) => sleep(pause).await,
+                    None => tokio::task::yield_now().await,
+                }
+                if let Some(delay) = began.elapsed().checked_sub(pause.unwrap_or_default() + TIMER_SLACK) {
                     sleep(delay.min(EXTENSION_MAX)).await;
                 }
             }

@@ -56,6 +56,7 @@ use crate::{
     clock::{Clock, WallClock},
     closing::Closing,
     snapshot::reached::Reached,
+    txn::staged::ShardTimes,
     watch::backlog::WatchMemory,
 };
 
@@ -139,6 +140,7 @@ pub(crate) struct Routing {
     pub(crate) closing: Closing,
     pub(crate) watch_memory: Arc<WatchMemory>,
     pub(crate) reached: Reached,
+    pub(crate) shard_times: ShardTimes,
     retry_budget: RetryBudget,
     routes: RwLock<Arc<RouteTable>>,
     /// The node that this client runs in, if any, and the address at which others reach it.
@@ -178,6 +180,7 @@ impl ShardRouter {
             closing: Closing::default(),
             watch_memory: WatchMemory::unlimited(),
             reached: Reached::default(),
+            shard_times: ShardTimes::default(),
             retry_budget: RetryBudget::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),

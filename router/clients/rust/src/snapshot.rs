@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `pending` | chooses the events that make up a state; pure |
 //! | `reader` | asks the shards |
+//! | `rows` | merges their pages and events; pure |
 //! | `reached` | lets a reader ask each shard only once while no transaction is under way |
 //! | `follower` | follows a prefix once for all its caches |
 //! | `subscription` | joins one cache to a follower |
@@ -20,6 +21,7 @@ pub(crate) mod memory;
 mod pending;
 pub(crate) mod reached;
 mod reader;
+mod rows;
 pub(crate) mod subscription;
 
 use std::time::Duration;
@@ -74,7 +76,7 @@ impl Raw<'_> {
     pub async fn snapshot(self, prefix: &str, with_values: bool, timeout: Duration) -> Result<Snapshot, WatchError> {
         let scope = Scope { prefix: prefix.to_owned(), with_values, timeout };
         let step = Box::pin(Reader::load(self.client, scope, None, usize::MAX)).await?;
-        let values = step.rows.into_values().map(|row| row.view).filter(|view| !view.deleted).collect();
+        let values = step.rows.into_views().filter(|view| !view.deleted).collect();
         Ok(Snapshot { values, token: step.token, _memory: step.memory })
     }
 
@@ -89,7 +91,7 @@ impl Raw<'_> {
         let scope = Scope { prefix, with_values: false, timeout };
         match Box::pin(Reader::load(self.client, scope, after, limit)).await {
             Ok(step) => {
-                let paths = step.rows.into_values().map(|row| row.view).filter(|view| !view.deleted);
+                let paths = step.rows.into_views().filter(|view| !view.deleted);
                 Ok((paths.take(limit).collect(), step.token))
             }
             Err(WatchError::Cluster(error)) => Err(error),

@@ -18,16 +18,20 @@
 //! ```
 //!
 //! A transaction within one shard is one command. For any other, this client is the `coordinator` of a two-phase
-//! commit. One that only reads paths usually needs neither (`read_only`).
+//! commit, which usually takes one round (`staged`). One that only reads paths usually needs neither (`read_only`).
 
 mod coordinator;
 mod plan;
 mod read_only;
+pub(crate) mod staged;
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use tokio::time::{Instant, timeout_at};
+use futures_util::{FutureExt, future::join_all};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
 use wardlock_link::random;
 use wardlock_placement::ClusterVersion;
 use wardlock_protocol::*;
@@ -137,13 +141,21 @@ impl Raw<'_> {
         if only_reads && let Some(committed) = self.client.read_without_locks(&txn, until).await? {
             return Ok(committed);
         }
-        let client = self.client.clone();
-        let running = tokio::spawn(async move {
-            let done = client.coordinate(txn, request, is_new, until).await;
+        let (client, (answer, answered)) = (self.client.clone(), oneshot::channel());
+        tokio::spawn(async move {
+            let (done, mut rest) = match client.coordinate(txn, request, is_new, until).await {
+                Ok((committed, rest)) => (Ok(committed), rest),
+                Err(error) => (Err(error), None),
+            };
+            // The first poll sends the decision, so that it reaches the shards before the caller's next transaction.
+            rest.take_if(|rest| rest.now_or_never().is_some());
+            let _ = answer.send(done);
+            if let Some(rest) = rest {
+                rest.await;
+            }
             drop(permit);
-            done
         });
-        running.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown.into()))
+        answered.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown.into()))
     }
 }
 

@@ -154,7 +154,8 @@ export class Config {
     const attached = new Attachments();
     const toList = (items?: readonly (Comparison | Operation)[]) =>
       `[${items?.map((item) => toDocument(item, attached)).join() ?? ""}]`;
-    const body = `{"compare":${toList(compare)},"success":${toList(success)},"failure":${toList(failure)}}`;
+    const lists = `"compare":${toList(compare)},"success":${toList(success)},"failure":${toList(failure)}`;
+    const body = `{${lists},"uniqueKey":true}`;
     const reply = await this.#transport.change<Done>("POST", "/txn", { body, attached }, options);
     const results = reply.body.results.map((result) => decode<OperationResult>(result, reply.attached));
     return { succeeded: reply.body.branch === "success", results };

@@ -42,22 +42,22 @@ export function readSnapshot(
   prefix: string,
   options?: CallOptions,
 ): Promise<Listing<ConfigEntry>> {
-  return readParts(transport, prefix, options, (part, attached) => mapValues(part, attached, toEntry));
+  return readParts(transport, { prefix }, options, (part, attached) => mapValues(part, attached, toEntry));
 }
 
-/** Reads one state, and drops its values. With `values=false`, the gateway would leave out the versions and types, too. */
+/** Reads one state without its values. */
 export function readListing(transport: Transport, prefix: string, options?: CallOptions): Promise<Listing<Listed>> {
-  return readParts(transport, prefix, options, listedIn);
+  return readParts(transport, { prefix, values: false, versions: true }, options, listedIn);
 }
 
 async function readParts<T>(
   transport: Transport,
-  prefix: string,
+  query: Record<string, string | boolean>,
   options: CallOptions | undefined,
   itemsOf: (part: Part, attached: Buffer) => T[],
 ): Promise<Listing<T>> {
   const { signal, timeout = LOAD_TIMEOUT } = options ?? {};
-  const path = withQuery(PATH, { prefix });
+  const path = withQuery(PATH, query);
   let items: T[] = [];
   const stream: Stream<Part> = {
     firstSilence: MAX_READ_SILENCE,

@@ -8,7 +8,8 @@ use std::{
 };
 
 use quinn::{
-    AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt,
+    AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig,
+    VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
 use quinn_proto::{
@@ -59,12 +60,16 @@ const STREAM_WINDOW: u32 = 8 << 20;
 const CLIENT_WINDOW: u32 = 1 << 20;
 const NODE_WINDOW: u32 = 16 << 20;
 
+/// The largest datagram between nodes, if their network has jumbo frames. The library hands the kernel ten at once, which
+/// together must stay below 64 KiB.
+const NODE_DATAGRAM_BYTES: u16 = 6_400;
+
 /// Raises the receive window for a peer that is a node.
 pub(super) fn raise_receive_window(connection: &quinn::Connection) {
     connection.set_receive_window(VarInt::from_u32(NODE_WINDOW));
 }
 
-fn transport(config: &LinkConfig, window: u32) -> Result<Arc<TransportConfig>, TlsError> {
+fn transport(identity: &Identity, config: &LinkConfig, window: u32) -> Result<Arc<TransportConfig>, TlsError> {
     let idle = IdleTimeout::try_from(config.idle_timeout).map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(10));
@@ -81,12 +86,18 @@ fn transport(config: &LinkConfig, window: u32) -> Result<Arc<TransportConfig>, T
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(window))
         .send_window(u64::from(NODE_WINDOW));
+    // A client may be behind a tunnel, which takes only datagrams of the usual size.
+    if identity.node().is_some() {
+        let mut discovery = MtuDiscoveryConfig::default();
+        discovery.upper_bound(NODE_DATAGRAM_BYTES);
+        transport.mtu_discovery_config(Some(discovery));
+    }
     Ok(Arc::new(transport))
 }
 
 pub(super) fn server(identity: &Identity, config: &LinkConfig) -> Result<ServerConfig, TlsError> {
     let mut server = ServerConfig::with_crypto(server_crypto(identity)?);
-    server.transport_config(transport(config, CLIENT_WINDOW)?);
+    server.transport_config(transport(identity, config, CLIENT_WINDOW)?);
     server.max_incoming(2 * HANDSHAKES).incoming_buffer_size(64 << 10);
     Ok(server)
 }
@@ -107,7 +118,7 @@ pub(super) fn client(identity: &Identity, config: &LinkConfig) -> Result<ClientC
     let tls = QuicClientConfig::try_from(identity.quic_client_config()?)
         .map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut client = ClientConfig::new(Arc::new(tls));
-    client.transport_config(transport(config, NODE_WINDOW)?);
+    client.transport_config(transport(identity, config, NODE_WINDOW)?);
     Ok(client)
 }
 
@@ -124,6 +135,7 @@ pub(super) fn endpoint(identity: &Identity) -> EndpointConfig {
             let [a, b, c, d, e, f, g, h, ..] = ids;
             let ids = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
             config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
+            config.max_udp_payload_size(NODE_DATAGRAM_BYTES).expect("the size is within the bounds of QUIC");
             config
         }
         _ => EndpointConfig::default(),

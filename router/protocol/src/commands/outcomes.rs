@@ -180,6 +180,8 @@ pub enum Outcome {
     JobStarting,
     /// A [`Change::Store`](crate::Change::Store) has set a path that had no value.
     Created(Configured),
+    /// The shard has prepared its part of the transaction.
+    Promised(crate::Promise),
 }
 
 impl Outcome {

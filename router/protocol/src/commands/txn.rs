@@ -4,6 +4,7 @@
 //! two phases. Its *record* is in the shard of its first key. Each participating shard, the record's too, *prepares*
 //! its part: it evaluates the comparisons and the reads, and locks the paths and grants of the transaction until it
 //! receives the decision. The record alone holds the decision; without a record, the transaction is aborted.
+//! A [staged](super::staged) transaction saves the coordinator two of its three rounds.
 //!
 //! | | sent by | to | effect |
 //! |---|---|---|---|

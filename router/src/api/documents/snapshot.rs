@@ -1,4 +1,5 @@
-//! The document of a snapshot, or of a part of one.
+//! The document of a snapshot, or of a part of one. The client libraries ask for lists, which they decode much faster than
+//! many small objects.
 
 use serde::Serialize;
 use wardlock_client::WatchToken;
@@ -23,14 +24,14 @@ pub(crate) struct SnapshotDoc<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<Vec<types::Name>>))]
     pub(crate) paths: Option<Vec<&'a Name>>,
-    /// With attached values: the version of each of the `paths`. Clients decode lists faster than many small objects.
+    /// With `versions` or attached values: the version of each of the `paths`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<Vec<types::Version>>))]
     versions: Option<Vec<Version>>,
-    /// With attached values: the size of each.
+    /// Beside `versions`: the size of each.
     #[serde(skip_serializing_if = "Option::is_none")]
     sizes: Option<Vec<u32>>,
-    /// With attached values: the media type of each.
+    /// Beside `versions`: the media type of each.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_types: Option<Vec<&'a str>>,
     /// With `follow`: the paths that no longer have a value.
@@ -51,23 +52,34 @@ pub(crate) struct SnapshotDoc<'a> {
 }
 
 impl<'a> SnapshotDoc<'a> {
-    /// A document with values in this form, or with only their paths.
-    pub(crate) fn of(views: &'a [ConfigView], form: Option<Form>) -> (SnapshotDoc<'a>, Values) {
+    pub(crate) fn of(views: &'a [ConfigView], detail: Detail) -> (SnapshotDoc<'a>, Values) {
         let deleted = views.iter().filter(|view| view.deleted).map(|view| &view.path).collect();
         let mut document = SnapshotDoc { deleted, ..SnapshotDoc::default() };
-        let mut values = Values::new(form.unwrap_or(Form::Readable));
+        let mut values = Values::new(if let Detail::Values(form) = detail { form } else { Form::Readable });
         let present = || views.iter().filter(|view| !view.deleted);
-        if let Some(Form::Readable | Form::Exact) = form {
-            document.configs = Some(present().map(|view| ConfigDoc::new(view, &mut values)).collect());
-            return (document, values);
+        match detail {
+            Detail::Values(Form::Readable | Form::Exact) => {
+                document.configs = Some(present().map(|view| ConfigDoc::new(view, &mut values)).collect());
+                return (document, values);
+            }
+            Detail::Values(Form::Attached) => present().for_each(|view| drop(values.show_view(view))),
+            Detail::Paths | Detail::Versions => {}
         }
         document.paths = Some(present().map(|view| &view.path).collect());
-        if form.is_some() {
-            present().for_each(|view| drop(values.show_view(view)));
+        if detail != Detail::Paths {
             document.versions = Some(present().map(|view| view.version).collect());
             document.sizes = Some(present().map(|view| view.size).collect());
             document.content_types = Some(present().map(|view| view.content_type.as_str()).collect());
         }
         (document, values)
     }
+}
+
+/// What a snapshot shows of each path.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Detail {
+    Paths,
+    /// Also the version, the size and the type.
+    Versions,
+    Values(Form),
 }

@@ -24,7 +24,7 @@ use crate::api::{
     documents::{
         common::Text,
         config::{Form, Values},
-        snapshot::SnapshotDoc,
+        snapshot::{Detail, SnapshotDoc},
     },
     types::{self, Optional},
 };
@@ -45,6 +45,8 @@ pub(crate) struct SnapshotRequest {
     prefix: Option<types::Prefix>,
     /// `false` returns only the `paths`.
     values: Option<bool>,
+    /// On a socket, with `values=false`: also returns the `versions`, `sizes` and `contentTypes` of the paths.
+    versions: Option<bool>,
     /// Returns each value as a string with its `encoding`, so that JSON keeps every byte, too.
     exact: Option<bool>,
     /// On a socket: goes on with the updates of the snapshot.
@@ -56,7 +58,10 @@ pub(crate) struct SnapshotRequest {
 impl<B: Backend> Api<B> {
     pub(crate) async fn get_config_snapshot(&self, request: SnapshotRequest, call: &Call<'_>) -> CallResult {
         let (prefix, form) = (request.prefix.value().unwrap_or_default(), Form::of(request.exact, call));
-        let with_values = request.values != Some(false);
+        let (with_values, with_versions) = (request.values != Some(false), request.versions == Some(true));
+        if with_versions && (with_values || !call.on_socket) {
+            return Err(Problem::field("versions", "versions needs a socket, and values=false"));
+        }
         let since = request.since.value().map(|text| watch::token("since", &text)).transpose()?;
         if request.follow != Some(true) {
             if since.is_some() {
@@ -64,7 +69,9 @@ impl<B: Backend> Api<B> {
             }
             let reading = self.backend().snapshot(&prefix, with_values, call.timeout.min(TIMEOUT));
             let snapshot = within_time(reading, call).await?;
-            let sending = Sending { snapshot, sent: 0, form: with_values.then_some(form) };
+            let without_values = if with_versions { Detail::Versions } else { Detail::Paths };
+            let detail = if with_values { Detail::Values(form) } else { without_values };
+            let sending = Sending { snapshot, sent: 0, detail };
             return if call.on_socket { sending.answers() } else { sending.document() };
         }
         if !call.on_socket {
@@ -109,15 +116,14 @@ struct Sending {
     snapshot: Snapshot,
     /// The number of entries that are sent.
     sent: usize,
-    /// The form of the values, if it has them.
-    form: Option<Form>,
+    detail: Detail,
 }
 
 impl Sending {
     fn next_part(&mut self) -> (SnapshotDoc<'_>, Values) {
         let views = part(&self.snapshot.values[self.sent..]);
         self.sent += views.len();
-        let (mut document, values) = SnapshotDoc::of(views, self.form);
+        let (mut document, values) = SnapshotDoc::of(views, self.detail);
         document.token = (self.sent == self.snapshot.values.len()).then_some(Text(&self.snapshot.token));
         (document, values)
     }
@@ -132,7 +138,7 @@ impl Sending {
         if part(&self.snapshot.values).len() == self.snapshot.values.len() {
             return self.answers();
         }
-        let first = if self.form.is_some() { r#"{"configs":["# } else { r#"{"paths":["# };
+        let first = if self.detail == Detail::Paths { r#"{"paths":["# } else { r#"{"configs":["# };
         let chunks = std::iter::from_fn(move || (self.sent < self.snapshot.values.len()).then(|| self.next_chunk()));
         Ok(Reply::chunks(first.into(), stream::iter(chunks).boxed()))
     }
@@ -163,7 +169,7 @@ impl Following {
     /// The next answer for an update, of whose changes some are `sent`.
     fn answer(self, update: Update, sent: usize) -> CallResult {
         let views = part(&update.changes[sent..]);
-        let (sent, (mut part, values)) = (sent + views.len(), SnapshotDoc::of(views, Some(self.form)));
+        let (sent, (mut part, values)) = (sent + views.len(), SnapshotDoc::of(views, Detail::Values(self.form)));
         if sent < update.changes.len() {
             return Ok(values.reply(&part)?.followed_by(async move { self.answer(update, sent) }.boxed()));
         }

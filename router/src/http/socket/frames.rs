@@ -40,8 +40,9 @@ const SMALL_BYTES: usize = 64 << 10;
 const CONTROL_BYTES: u64 = 125;
 /// The maximum size of a header without a mask.
 const HEADER_BYTES: usize = 10;
-/// The size of the buffer for reads.
+/// The size of the buffer for reads, and the same during a large message.
 const READ_BYTES: usize = 16 << 10;
+const LARGE_READ_BYTES: usize = SMALL_BYTES;
 /// The number of unsent pongs at which reading stops.
 const PONGS: usize = 64;
 /// The time that a large message may take to arrive.
@@ -102,6 +103,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
                     self.message_bytes = 0;
                     if self.large.take().is_some() {
                         self.protocol = protocol();
+                        self.buffers.input = self.buffers.input[..].into();
                     }
                     Ok(Some(message.into_data()))
                 }
@@ -138,7 +140,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
 
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         let input = &mut self.buffers.input;
-        input.reserve(READ_BYTES.saturating_sub(input.len()));
+        // A large message has memory of its own.
+        let room = if self.large.is_some() { LARGE_READ_BYTES } else { READ_BYTES };
+        input.reserve(room.saturating_sub(input.len()));
         let read = ready!(pin!(self.stream.read_buf(input)).poll(cx)).map_err(broken)?;
         self.heard = true;
         Poll::Ready(if read == 0 { Err(End::Broken) } else { Ok(()) })

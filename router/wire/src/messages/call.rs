@@ -378,7 +378,8 @@ pub fn is_urgent(op: &Op) -> bool {
             | Command::ConfirmRun { .. }
             | Command::GiveBackJob(_)
             | Command::Deregister { .. }
-            | Command::DecideTxn(_),
+            | Command::DecideTxn(_)
+            | Command::ApplyTxn(_),
         ) => true,
         Op::Write(Command::Configure(ask)) => ask.change == Change::Delete,
         Op::Write(command) => !command.is_public(),

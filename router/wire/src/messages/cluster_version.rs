@@ -5,7 +5,7 @@
 //! Only what is newer than the previous release is listed here.
 
 use wardlock_placement::ClusterVersion;
-use wardlock_protocol::{Acquire, BeginTxn, Change, Command, Configure, Convert, Mode, PrepareTxn, Query, Transact};
+use wardlock_protocol::{Acquire, Change, Command, Configure, Convert, Mode, Query, Txn};
 
 use super::{Body, Op, Refusal, operation};
 
@@ -40,10 +40,11 @@ pub fn min_cluster_version(command: &Command) -> ClusterVersion {
             ClusterVersion::LATEST
         }
         Command::RaiseTokens { .. } | Command::AgreeOnTime { .. } => ClusterVersion::LATEST,
-        Command::Transact(Transact { txn, .. })
-        | Command::BeginTxn(BeginTxn { prepare: PrepareTxn { txn, .. }, .. })
-        | Command::PrepareTxn(PrepareTxn { txn, .. })
-            if txn.keeps_types() =>
+        Command::StageRecord(_) | Command::StagePart(_) | Command::ApplyTxn(_) | Command::ProbeTxn { .. } => {
+            ClusterVersion::LATEST
+        }
+        Command::Transact(_) | Command::BeginTxn(_) | Command::PrepareTxn(_)
+            if command.txn().is_some_and(Txn::keeps_types) =>
         {
             ClusterVersion::LATEST
         }

@@ -141,6 +141,7 @@ impl Frozen {
         out.sink.begin_values();
         out.put(configs);
         let (marks, owed) = (events.take_marks(), webhooks.owed());
+        let staged = txns.staged.clone();
         out.put((events, services, webhooks, sets, txns));
         if with_history {
             out.put(&histories);
@@ -160,7 +161,7 @@ impl Frozen {
             out.put(covering);
             out.put(evicted);
             out.put(past_holders);
-            out.put((marks, owed));
+            out.put((marks, owed, staged));
         }
         out.flush();
     }

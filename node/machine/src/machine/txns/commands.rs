@@ -1,4 +1,4 @@
-//! The commands of transactions, and the conflicts between transactions and other commands.
+//! The commands of transactions.
 
 use std::collections::BTreeSet;
 
@@ -11,107 +11,6 @@ use crate::{
 };
 
 impl Machine {
-    /// The outcome of a command that a transaction blocks: it must wait for the end of the transaction
-    /// ([`Outcome::Locked`]), or abort. Nothing changes then. A leader checks this before it proposes a command, and
-    /// holds a blocked one back until [`Effects::transactions`](crate::Effects::transactions) names the transaction.
-    pub fn blocked_by_txn(&self, command: &Command) -> Option<Outcome> {
-        let txns = &self.txns;
-        if txns.is_idle() || self.is_txn_retry(command) {
-            return None;
-        }
-        let by = match command {
-            Command::Configure(ask) => txns.marked(&ask.key.name, true).min(),
-            Command::Release { lock_id, .. }
-            | Command::ReleaseHeld { lock_id, .. }
-            | Command::Convert(Convert { lock_id, .. })
-            | Command::BreakGrant { lock_id, .. } => txns.pinned(lock_id.token),
-            Command::Break { key, .. } => {
-                self.locks.get(key).and_then(|lock| lock.holders().find_map(|held| txns.pinned(held.token)))
-            }
-            Command::DropSession { session, .. } => self.is_held_back(*session),
-            Command::Transact(ask) => txns.in_the_way(&ask.txn, None),
-            Command::PrepareTxn(ask) => return self.meet(ask),
-            Command::BeginTxn(ask) => {
-                let same = |(id, record): (&TxnId, &Record)| {
-                    (record.request == ask.request && *id != ask.prepare.id && record.committed.is_none())
-                        .then_some(*id)
-                };
-                match txns.records.iter().find_map(same) {
-                    Some(first) => Some(first),
-                    None => return self.meet(&ask.prepare),
-                }
-            }
-            _ => None,
-        };
-        by.map(Outcome::Locked)
-    }
-
-    /// Whether the command is a retry of a transaction with a stored outcome. It gets the outcome, even if another
-    /// transaction is in the way now.
-    pub fn is_txn_retry(&self, command: &Command) -> bool {
-        match command {
-            Command::Transact(Transact { request, .. }) | Command::BeginTxn(BeginTxn { request, .. }) => {
-                self.txns.answers.has(*request)
-            }
-            _ => false,
-        }
-    }
-
-    /// Detects a conflict with another transaction: the older one waits, the younger one aborts. They conflict over a
-    /// path, or over a grant that has run out and exists only for the transactions that rely on it. Otherwise a series
-    /// of transactions could keep such a grant for ever.
-    fn meet(&self, ask: &PrepareTxn) -> Option<Outcome> {
-        if self.txns.parts.contains_key(&(ask.id, ask.part)) {
-            return None;
-        }
-        let overdue = ask.txn.tokens().filter(|(_, token)| self.is_overdue(*token));
-        let kept_for = overdue.filter_map(|(_, token)| self.txns.pinned(token)).filter(|id| *id != ask.id);
-        let marked = self.txns.in_the_way(&ask.txn, Some(ask.id));
-        let other = kept_for.chain(marked).min()?;
-        let waits = !other.is_older(ask.id);
-        Some(if waits { Outcome::Locked(other) } else { Outcome::Conflict(other) })
-    }
-
-    /// The transaction that the drop of a session must wait for, because it relies on the session's last grants.
-    fn is_held_back(&self, session: SessionId) -> Option<TxnId> {
-        let attachment = self.manager.attached.get(&session).filter(|attachment| attachment.dropping)?;
-        if attachment.waits.len() > 0 || !attachment.instances.is_empty() {
-            return None;
-        }
-        let mut pins = attachment.held.iter().map(|(_, token)| self.txns.pinned(token));
-        let first = pins.next()??;
-        pins.all(|pin| pin.is_some()).then_some(first)
-    }
-
-    /// The undecided transaction that a query must wait for, because it may write what the query reads.
-    pub fn query_blocked_by(&self, query: &Query) -> Option<TxnId> {
-        let txns = &self.txns;
-        if txns.is_idle() {
-            return None;
-        }
-        match query {
-            Query::Config { key, .. } | Query::Versions { key } => txns.marked(&key.name, false).next(),
-            Query::Configs { prefix, after, .. } => {
-                let from = after.as_deref().filter(|after| *after >= prefix.as_str()).unwrap_or(prefix);
-                let marks = txns.marks.range(Name::bound(from)..);
-                let mut marks = marks.take_while(|(path, _)| path.as_str().starts_with(prefix.as_str()));
-                marks.find_map(|(path, _)| txns.marked(path, false).next())
-            }
-            Query::Evaluate { txn, .. } => txns.in_the_way(txn, None),
-            Query::TxnEnded { id, .. } => self.in_flight(*id),
-            Query::Changes { awaited, .. } if !awaited.is_empty() => {
-                txns.parts.keys().map(|(id, _)| *id).find(|id| awaited.binary_search(&TxnMark::of(id.0)).is_ok())
-            }
-            _ => None,
-        }
-    }
-
-    /// The transaction with this id, if it has a prepared part here. For [`TxnId::age_only`], the first of that age.
-    pub(crate) fn in_flight(&self, id: TxnId) -> Option<TxnId> {
-        let first = if id == id.age_only() { TxnId(id.0 >> 80 << 80) } else { id };
-        self.txns.parts.range((first, 0)..=(id, u8::MAX)).next().map(|((id, _), _)| *id)
-    }
-
     /// The parts that were prepared at `before` or earlier, oldest first, each with the question about its decision. If
     /// the record is in this shard too, it ends them itself.
     pub fn in_doubt_parts(&self, before: Stamp) -> impl Iterator<Item = CheckTxnStatus> + '_ {
@@ -176,8 +75,9 @@ impl Machine {
         Outcome::Transacted { ran, found: Some(found) }
     }
 
-    /// Creates the record, if the first part can be prepared.
-    pub(crate) fn begin_txn(&mut self, mut ask: BeginTxn) -> Outcome {
+    /// Creates the record, if the first part can be prepared. A staged one has the time that its coordinator knew, and the
+    /// order of its operations.
+    pub(crate) fn begin_txn(&mut self, mut ask: BeginTxn, staged: Option<(Stamp, StepOrder)>) -> Outcome {
         self.keep_types(&mut ask.prepare.txn);
         if !fields::begin(&ask) {
             return Outcome::Limit(Limit::Field);
@@ -190,6 +90,9 @@ impl Machine {
         if self.txns.records.contains_key(&id) {
             return self.prepare_txn(ask.prepare);
         }
+        if staged.as_ref().is_some_and(|(known, _)| !self.txns.over.has_all_since(*known, now)) {
+            return Outcome::TxnOver;
+        }
         let bytes: usize = ask.others.iter().map(key_bytes).sum();
         let standing = self.txns.bytes + bytes + ask.prepare.txn.bytes();
         if self.txns.records.len() >= limits::TXN_RECORDS || standing > limits::TXN_STANDING_BYTES {
@@ -199,6 +102,9 @@ impl Machine {
         if let Outcome::Prepared(_) = prepared {
             let pending_notices: BTreeSet<Key> = ask.others.into_iter().collect();
             let until = now.after(timeout(ask.bytes as usize));
+            if let Some((_, order)) = staged {
+                self.txns.staged.insert(id, order);
+            }
             self.txns.enter(id, Record { request: ask.request, key, until, committed: None, pending_notices });
         }
         prepared
@@ -261,7 +167,9 @@ impl Machine {
             let answered = answered.map(|(_, ran)| Outcome::Committed { success: ran.success });
             // The outcome may be forgotten, so the transaction may have been committed.
             let forgotten = self.txns.answers.forgotten;
-            let forgotten = forgotten > Stamp(0) && ask.begun <= forgotten && ask.commit.is_some();
+            // The record's leader can commit a staged transaction that its coordinator gives up.
+            let may_be_staged = self.manager.counters.has_version_8() && ask.begun > Stamp(0);
+            let forgotten = forgotten > Stamp(0) && ask.begun <= forgotten && (ask.commit.is_some() || may_be_staged);
             return match answered {
                 Some(answered) => answered,
                 None if forgotten => Outcome::TooOld,
@@ -316,9 +224,15 @@ impl Machine {
     }
 
     /// The answer to a shard without the decision.
-    pub(crate) fn check_txn_status(&self, ask: &CheckTxnStatus) -> Outcome {
+    pub(crate) fn check_txn_status(&mut self, ask: &CheckTxnStatus) -> Outcome {
         match self.txns.records.get(&ask.id) {
-            None => Outcome::TxnOver,
+            None => {
+                // A staged record may still be on its way.
+                if self.manager.counters.has_version_8() {
+                    self.txns.note_over(ask.id, self.now());
+                }
+                Outcome::TxnOver
+            }
             Some(Record { committed: None, .. }) => Outcome::TxnPending,
             // That shard has confirmed the decision already, so its part is from a late message.
             Some(record) if !record.pending_notices.contains(&ask.by) => Outcome::TxnOver,
@@ -341,9 +255,8 @@ impl Machine {
 
     /// Ends all parts of a transaction. `success` selects the branch to run; `None` aborts.
     pub(crate) fn end_txn(&mut self, id: TxnId, success: Option<bool>, cx: &mut ApplyContext<'_>) {
-        let now = self.now();
-        let parts: Vec<(TxnId, u8)> = self.txns.parts.range((id, 0)..=(id, u8::MAX)).map(|(at, _)| *at).collect();
-        self.txns.note_over(id, now);
+        self.txns.note_over(id, self.now());
+        let parts: Vec<(TxnId, u8)> = self.txns.parts_of(id).map(|(at, _)| *at).collect();
         let parts: Vec<((TxnId, u8), PreparedPart)> =
             parts.into_iter().filter_map(|at| Some((at, self.txns.parts.remove(&at)?))).collect();
         // Unreserve all of them first, because writes change the free space.

@@ -252,7 +252,7 @@ class Client(Locker, Closing):
         self, *, compare: Iterable[txn.Comparison] = (), success: Iterable[txn.Op] = (), failure: Iterable[txn.Op] = ()
     ) -> txn.Result:
         """Run `success` if all comparisons hold, and otherwise `failure`, atomically. See `wardlock.txn`."""
-        body = {"compare": [*compare], "success": [*success], "failure": [*failure]}
+        body = {"compare": [*compare], "success": [*success], "failure": [*failure], "uniqueKey": True}
         done = await self._change("POST", "/txn", body, attaches=True)
         return txn.Result(done["branch"] == "success", tuple(map(parse_entry, done["results"])))
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::try_join_all;
-use wardlock_client::{Client, Content, EventKind, Kind, LastingRegistration, Transaction, Watch};
+use wardlock_client::{Client, Content, EventKind, Kind, Registration, Session, Transaction, Watch};
 
 use crate::{
     system::{Caller, System},
@@ -16,15 +16,18 @@ const WAIT: Duration = Duration::from_mins(1);
 #[derive(Clone)]
 pub(crate) struct Wardlock {
     client: Client,
+    /// The session of all registrations, like the lease that they share in etcd.
+    session: Session,
 }
 
 impl System for Wardlock {
     const LIBRARY: &str = "wardlock-client";
     type Caller = WardlockCaller;
-    type Registration = LastingRegistration;
+    type Registration = Registration;
 
     async fn connect(url: &str) -> Result<Wardlock> {
-        Ok(Wardlock { client: Client::at(url, None).await? })
+        let client = Client::at(url, None).await?;
+        Ok(Wardlock { session: client.session("bench").open().await?, client })
     }
 
     async fn put(&self, path: &str, value: &[u8]) -> Result<()> {
@@ -36,8 +39,8 @@ impl System for Wardlock {
         Ok(self.client.config(path).get().await?.is_some())
     }
 
-    async fn register(&self, service: &str, index: usize) -> Result<LastingRegistration> {
-        Ok(self.client.register(service, index.to_string()).address(INSTANCE_HOST).port(INSTANCE_PORT).open().await?)
+    async fn register(&self, service: &str, index: usize) -> Result<Registration> {
+        Ok(self.session.register(service, index.to_string()).address(INSTANCE_HOST).port(INSTANCE_PORT).open().await?)
     }
 
     async fn caller(&self, workload: &Workload, number: usize) -> Result<WardlockCaller> {

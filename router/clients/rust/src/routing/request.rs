@@ -5,7 +5,7 @@ use std::{mem, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use wardlock_link::requests::trace;
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
-use wardlock_protocol::{BeginTxn, Command, Outcome, Query, QueryTarget, RangeEpoch, RequestId};
+use wardlock_protocol::{Command, Outcome, Query, QueryTarget, RangeEpoch, RequestId};
 use wardlock_wire::{
     Body, ClientCall, Op, RelayCall, Response, Witness,
     access::{AccessCall, Credential},
@@ -180,10 +180,7 @@ impl ShardRequest {
             Some(Op::Write(Command::Configure(ask))) => {
                 ask.change.content().is_some_and(|content| content.value.len() > LARGE)
             }
-            Some(Op::Write(Command::Transact(ask))) => ask.txn.bytes() > LARGE,
-            Some(Op::Write(Command::BeginTxn(BeginTxn { prepare: ask, .. }) | Command::PrepareTxn(ask))) => {
-                ask.txn.bytes() > LARGE
-            }
+            Some(Op::Write(command)) => command.txn().is_some_and(|txn| txn.bytes() > LARGE),
             _ => false,
         }
     }
@@ -224,6 +221,7 @@ impl ShardRequest {
                 Command::Configure(_)
                     | Command::Transact(_)
                     | Command::BeginTxn(_)
+                    | Command::StageRecord(_)
                     | Command::Register(_)
                     | Command::Deregister { .. }
                     | Command::ReportHealth { .. }

@@ -20,7 +20,7 @@ use wardlock_link::random;
 
 use super::reader::{Reader, Scope, Step};
 use crate::{
-    Client, Watch, WatchError,
+    Client, Watch, WatchError, WatchToken,
     cache::{BATCH, CHECK_INTERVAL},
 };
 
@@ -40,7 +40,8 @@ pub(super) struct Follower {
     client: Client,
     scope: Scope,
     inboxes: Arc<Mutex<Inboxes>>,
-    task: OnceCell<AbortOnDropHandle<()>>,
+    /// The task, and the position from which it follows.
+    task: OnceCell<(AbortOnDropHandle<()>, WatchToken)>,
 }
 
 #[derive(Default)]
@@ -75,12 +76,16 @@ impl Inbox {
 }
 
 impl Follower {
-    /// Returns an inbox that gets every change which a read that begins afterwards does not have.
-    pub(super) async fn subscribe(client: &Client, scope: &Scope) -> Result<(Arc<Follower>, Arc<Inbox>), WatchError> {
+    /// Returns an inbox for a read that begins afterwards. It gets every change which that read does not have, unless the
+    /// read is older than the [start](Follower::started) of the follower.
+    pub(super) fn subscribe(client: &Client, scope: &Scope) -> (Arc<Follower>, Arc<Inbox>) {
         let inbox = Arc::default();
-        let follower = Follower::join(client, scope, &inbox);
-        follower.task.get_or_try_init(|| follower.start()).await?;
-        Ok((follower, inbox))
+        (Follower::join(client, scope, &inbox), inbox)
+    }
+
+    /// Starts the follower unless it runs, and returns the position from which it follows.
+    pub(super) async fn started(&self) -> Result<&WatchToken, WatchError> {
+        Ok(&self.task.get_or_try_init(|| self.start()).await?.1)
     }
 
     fn join(client: &Client, scope: &Scope, inbox: &Arc<Inbox>) -> Arc<Follower> {
@@ -102,12 +107,13 @@ impl Follower {
         follower
     }
 
-    async fn start(&self) -> Result<AbortOnDropHandle<()>, WatchError> {
+    async fn start(&self) -> Result<(AbortOnDropHandle<()>, WatchToken), WatchError> {
         let mut watch = self.client.watch().pattern(self.scope.pattern()).open().await?;
-        let reader = Reader::since(&self.client, self.scope.clone(), &watch.token()).await?;
+        let since = watch.token();
+        let reader = Reader::since(&self.client, self.scope.clone(), &since).await?;
         let task =
             Task { watch, reader, inboxes: Arc::clone(&self.inboxes), next_check: Instant::now() + CHECK_INTERVAL };
-        Ok(AbortOnDropHandle::new(tokio::spawn(task.run())))
+        Ok((AbortOnDropHandle::new(tokio::spawn(task.run())), since))
     }
 }
 
@@ -169,7 +175,7 @@ impl Task {
     }
 
     fn publish(&self, step: Step) {
-        let bytes = STEP_BYTES + step.rows.values().map(|row| row.view.bytes()).sum::<usize>();
+        let bytes = STEP_BYTES + step.rows.iter().map(|row| row.view.bytes()).sum::<usize>();
         let step = Arc::new(step);
         self.post(|mail| {
             if mail.has_gap || mail.bytes > INBOX_BYTES {

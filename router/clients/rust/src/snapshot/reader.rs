@@ -11,12 +11,13 @@ use std::{
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use wardlock_placement::GroupId;
-use wardlock_protocol::{Answer, ConfigView, EventKind, Kind, Name, Pattern, Query, Revision, TxnMark, limits};
+use wardlock_protocol::{Answer, ConfigView, Kind, Pattern, Query, Revision, TxnMark, limits};
 use wardlock_wire::{Op, Response};
 
 use super::{
     memory::Reservation,
     pending::{Choice, Pending},
+    rows::{Row, Rows},
 };
 use crate::{
     BootTime, Client, Error, WatchError, WatchEvent, WatchToken,
@@ -37,14 +38,6 @@ pub(super) struct Scope {
     /// The timeout of each request.
     pub(super) timeout: Duration,
 }
-
-/// The latest version of a path, which may be a deletion.
-pub(super) struct Row {
-    pub(super) shard: GroupId,
-    pub(super) view: ConfigView,
-}
-
-type Rows = BTreeMap<Name, Row>;
 
 /// One answer of a shard to a scan.
 struct Page {
@@ -123,7 +116,7 @@ impl Reader {
         loop {
             let (mut reader, shards) = Reader::new(client, scope.clone()).await?;
             match reader.read_range(shards, after.as_deref(), scanned).await {
-                Ok((step, is_all)) if is_all || step.rows.values().filter(|row| !row.view.deleted).count() >= count => {
+                Ok((step, is_all)) if is_all || step.rows.iter().filter(|row| !row.view.deleted).count() >= count => {
                     return Ok(step);
                 }
                 // Paths of the page were deleted meanwhile.
@@ -142,14 +135,14 @@ impl Reader {
         after: Option<&str>,
         count: usize,
     ) -> Result<(Step, bool), WatchError> {
-        let (mut rows, mut memory) = (Rows::new(), Reservation::default());
+        let (mut rows, mut memory) = (Vec::new(), Reservation::default());
         let began = self.client.router().clock.now();
         let Scanned { end, is_whole } = self.scan(shards, after, count, &mut rows, &mut memory).await?;
-        let mut step = self.settle(rows, memory, !is_whole).await?;
+        let mut step = self.settle(Rows::sorted(rows), memory, !is_whole).await?;
         step.complete_at.get_or_insert(began);
         let is_inside =
             |path: &str| after.is_none_or(|after| path > after) && end.as_deref().is_none_or(|end| path <= end);
-        step.rows.retain(|path, _| is_inside(path.as_str()));
+        step.rows.retain(|row| is_inside(row.view.path.as_str()));
         Ok((step, end.is_none()))
     }
 
@@ -159,7 +152,7 @@ impl Reader {
         shards: BTreeSet<GroupId>,
         after: Option<&str>,
         count: usize,
-        rows: &mut Rows,
+        rows: &mut Vec<Row>,
         memory: &mut Reservation,
     ) -> Result<Scanned, WatchError> {
         // A shard has about its share of the first paths. The margin makes a second request rare.
@@ -180,13 +173,12 @@ impl Reader {
                     unfinished.push((shard, views.last().map(|last| last.path.to_string()).or(after)));
                 }
                 bytes += views.iter().map(ConfigView::bytes).sum::<usize>();
-                rows.extend(views.into_iter().map(|view| (view.path.clone(), Row { shard, view })));
+                rows.extend(views.into_iter().map(|view| Row { shard, view }));
             }
             self.client.router().reached.note(&seen);
             let end = unfinished.iter().map(|(_, after)| after.as_deref().unwrap_or_default()).min();
-            let has_enough = |end| {
-                rows.len() >= count && rows.keys().nth(count.saturating_sub(1)).is_some_and(|last| last.as_str() <= end)
-            };
+            let has_enough =
+                |end| rows.len() >= count && rows.iter().filter(|row| row.view.path.as_str() <= end).count() >= count;
             let is_done = end.is_none_or(has_enough);
             self.grow(memory, bytes, !is_done).await?;
             if is_done {
@@ -223,7 +215,7 @@ impl Reader {
 
     /// Makes a step of the events that have arrived, and of all that are complete now if `asks_shards`.
     pub(super) async fn step(&mut self, asks_shards: bool) -> Result<Step, WatchError> {
-        self.settle(Rows::new(), Reservation::default(), asks_shards).await
+        self.settle(Rows::default(), Reservation::default(), asks_shards).await
     }
 
     async fn settle(
@@ -238,7 +230,7 @@ impl Reader {
             let undecided = if asks_shards { self.round(&[], &mut memory).await? } else { BTreeSet::new() };
             let (held, token) = (self.pending.len(), self.token());
             let choice = self.complete(held, &undecided, &mut memory).await?;
-            self.pending.chosen(&choice).for_each(|watched| apply(&mut rows, watched));
+            rows.apply(self.pending.chosen(&choice));
             if self.fetch_values(&mut rows, &mut memory).await? {
                 self.pending.remove(&choice);
                 if WatchToken::of(self.client.router().routes().map()) != self.origin {
@@ -305,7 +297,7 @@ impl Reader {
 
     /// Reads the values that the rows lack, each by its version. Returns false if one is no longer stored.
     async fn fetch_values(&self, rows: &mut Rows, memory: &mut Reservation) -> Result<bool, WatchError> {
-        let views = rows.values_mut().map(|row| &mut row.view);
+        let views = rows.views_mut();
         if !self.scope.with_values {
             views.for_each(|view| view.value = None);
             return Ok(true);
@@ -333,24 +325,4 @@ impl Reader {
     fn token(&self) -> WatchToken {
         WatchToken { positions: self.pending.positions.clone(), ..self.origin }
     }
-}
-
-/// Puts an event into the rows, unless they have a later version of its path.
-fn apply(rows: &mut Rows, WatchEvent { shard, event }: &WatchEvent) {
-    let EventKind::Configured { version, deleted, content_type, size, value } = &event.what else { return };
-    let path = &event.key.name;
-    if rows.get(path).is_some_and(|known| known.view.revision >= event.revision) {
-        return;
-    }
-    let view = ConfigView {
-        path: path.clone(),
-        version: *version,
-        revision: event.revision,
-        updated: event.at,
-        deleted: *deleted,
-        content_type: content_type.clone(),
-        size: *size,
-        value: value.clone(),
-    };
-    rows.insert(path.clone(), Row { shard: *shard, view });
 }

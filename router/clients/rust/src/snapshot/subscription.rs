@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::try_join;
 use wardlock_protocol::{ConfigView, Name, Revision};
 
 use super::{
@@ -80,18 +81,29 @@ impl Subscription {
     }
 
     async fn join(&mut self) -> Result<Update, WatchError> {
-        let (follower, inbox) = Follower::subscribe(&self.client, &self.scope).await?;
-        let (Step { rows, token, complete_at, memory }, replaces) = match self.catch_up().await? {
-            Some(step) => (step, false),
-            None => (Reader::load(&self.client, self.scope.clone(), None, usize::MAX).await?, true),
-        };
-        let ahead = rows.values().filter(|row| Some(&row.view.revision) > token.positions.get(&row.shard));
+        let (follower, inbox) = Follower::subscribe(&self.client, &self.scope);
+        // Both share a round trip. The follower asks first, so its position is rarely ahead of the read.
+        let (since, mut read) = try_join(follower.started(), self.read()).await?;
+        if !read.0.token.has_reached(since) {
+            drop(read);
+            read = self.read().await?;
+        }
+        let (Step { rows, token, complete_at, memory }, replaces) = read;
+        let ahead = rows.iter().filter(|row| Some(&row.view.revision) > token.positions.get(&row.shard));
         let ahead = ahead.map(|row| (row.view.path.clone(), row.view.revision)).collect();
         self.joined = Some(Joined { _follower: follower, inbox, read: token.clone(), ahead });
         self.token = Some(token.clone());
-        let changes = rows.into_values().map(|row| row.view).filter(|view| !(replaces && view.deleted)).collect();
+        let changes = rows.into_views().filter(|view| !(replaces && view.deleted)).collect();
         let complete_after = complete_at.map(|at| at.since(self.began));
         Ok(Update { replaces, changes, token, complete_after, _memory: memory })
+    }
+
+    /// Reads what the cache lacks. Also returns whether that replaces its entries.
+    async fn read(&self) -> Result<(Step, bool), WatchError> {
+        Ok(match self.catch_up().await? {
+            Some(step) => (step, false),
+            None => (Reader::load(&self.client, self.scope.clone(), None, usize::MAX).await?, true),
+        })
     }
 
     /// Reads the changes since the cache's position, unless it has none or they are no longer stored.
@@ -114,7 +126,8 @@ impl Joined {
             *position = self.read.positions.get(shard).map_or(*position, |read| *read.max(position));
         }
         let mut latest = BTreeMap::new();
-        for (path, row) in steps.iter().flat_map(|step| &step.rows) {
+        for row in steps.iter().flat_map(|step| step.rows.iter()) {
+            let path = &row.view.path;
             let known = self.ahead.get(path).or(self.read.positions.get(&row.shard));
             if Some(&row.view.revision) > known {
                 latest.insert(path, &row.view);

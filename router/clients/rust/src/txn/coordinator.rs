@@ -2,7 +2,7 @@
 //!
 //! The coordinator begins the transaction's record, every shard prepares its part, and the record decides. The client
 //! can die after any step: an undecided transaction is aborted within seconds, and the shards finish a decided one
-//! themselves.
+//! themselves. The first attempt is [staged](super::staged) if possible, which takes one round instead of three.
 //!
 //! # Promises
 //! 1. Nothing is committed before every part is prepared. The results of the comparisons still hold at the commit.
@@ -11,48 +11,57 @@
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::Instant;
 use wardlock_link::random;
+use wardlock_placement::ShardMap;
 use wardlock_protocol::*;
 
-use super::{
-    Committed, TxnError,
-    plan::{Part, Plan},
-    refused,
-};
+use super::{Committed, TxnError, plan::Plan, refused};
 use crate::{Client, Error};
 
 /// The least time for the decision, however little is left of the timeout: without its answer the outcome is unknown.
-const DECISION_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// Repeats the transaction until it is committed or fails.
+    /// Repeats the transaction until it is committed or fails. A staged one also returns the work that is left.
     pub(super) async fn coordinate(
         &self,
         txn: Txn,
         request: u128,
         is_new: bool,
-        until: Instant,
-    ) -> Result<Committed, TxnError> {
+        mut until: Instant,
+    ) -> Result<(Committed, Option<BoxFuture<'static, ()>>), TxnError> {
         let mut id = TxnId::new((self.router().wall_clock)(), random::any());
+        let mut is_in_doubt = false;
         loop {
-            let plan = Plan::of(&self.router().routes(), &txn).ok_or_else(|| Error::unavailable("no shard map yet"))?;
-            let attempt = Attempt { client: self, id, request, is_new, plan: &plan, until };
-            match attempt.run().await {
+            let routes = self.router().routes();
+            let plan = Plan::of(&routes, &txn).ok_or_else(|| Error::unavailable("no shard map yet"))?;
+            let attempt =
+                Attempt { client: self, map: routes.map(), id, request, is_new, is_in_doubt, plan: &plan, until };
+            let result = match attempt.known_times(&txn) {
+                Some(known) => attempt.stage(&known).await.map(|(committed, rest)| (committed, Some(rest))),
+                None => attempt.run().await.map(|committed| (committed, None)),
+            };
+            is_in_doubt = false;
+            match result {
                 Ok(committed) => return Ok(committed),
                 Err(AttemptError::Error(error)) => return Err(error),
                 Err(AttemptError::AlreadyCommitted(ran)) => {
-                    return self.rebuild_result(&txn, ran, attempt.left().max(DECISION_TIMEOUT)).await;
+                    return Ok((self.rebuild_result(&txn, ran, attempt.left().max(DECISION_TIMEOUT)).await?, None));
                 }
                 Err(AttemptError::Conflict(key, other)) => {
                     // Returns when the other transaction has ended. The next attempt shows the result.
                     let _ = self.raw().read(Query::TxnEnded { key, id: other }, attempt.left()).await;
                 }
+                Err(AttemptError::InDoubt) => {
+                    is_in_doubt = true;
+                    until = until.max(Instant::now() + DECISION_TIMEOUT);
+                }
                 Err(AttemptError::Aborted) => {}
             }
-            if attempt.left().is_zero() {
-                return Err(Error::unavailable("conflicting transactions did not end in time").into());
+            if until <= Instant::now() {
+                return Err(Error::unavailable("conflicting transactions or a shard did not finish in time").into());
             }
             id = id.again();
         }
@@ -60,11 +69,13 @@ impl Client {
 }
 
 /// The reason why an attempt has not committed.
-enum AttemptError {
+pub(super) enum AttemptError {
     /// An older transaction in the shard of this key goes first.
     Conflict(Key, TxnId),
     /// The attempt took too long and was aborted.
     Aborted,
+    /// A staged attempt has ended, and only the record's shard can tell whether it was committed.
+    InDoubt,
     /// An earlier call with the same request has committed.
     AlreadyCommitted(Ran),
     /// An error that a further attempt does not change.
@@ -77,19 +88,32 @@ impl From<TxnError> for AttemptError {
     }
 }
 
-struct Attempt<'a> {
-    client: &'a Client,
-    id: TxnId,
+pub(super) struct Attempt<'a> {
+    pub(super) client: &'a Client,
+    pub(super) map: &'a ShardMap,
+    pub(super) id: TxnId,
     request: u128,
     /// Whether no earlier call can have had the same request id.
     is_new: bool,
-    plan: &'a Plan,
+    /// Whether the last attempt has ended [in doubt](AttemptError::InDoubt).
+    is_in_doubt: bool,
+    pub(super) plan: &'a Plan,
     until: Instant,
 }
 
 impl Attempt<'_> {
-    fn left(&self) -> Duration {
+    pub(super) fn left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
+    }
+
+    pub(super) fn part(&self, number: usize) -> PrepareTxn {
+        let (part, record) = (&self.plan.parts[number], self.plan.parts[0].key.clone());
+        PrepareTxn { id: self.id, part: number as u8, key: part.key.clone(), record, txn: part.txn.clone() }
+    }
+
+    pub(super) fn begin(&self) -> BeginTxn {
+        let bytes = self.plan.parts.iter().map(|part| part.txn.bytes()).sum::<usize>() as u32;
+        BeginTxn { request: self.request, others: self.plan.others(), bytes, prepare: self.part(0) }
     }
 
     async fn run(&self) -> Result<Committed, AttemptError> {
@@ -105,7 +129,7 @@ impl Attempt<'_> {
         let success = prepared.iter().all(|part| part.holds);
         let begun = prepared[0].since;
         if read[usize::from(success)] > limits::TXN_BYTES {
-            let _ = self.decide(begun, None).await;
+            let _ = self.decide(Stamp(0), None).await;
             return Err(AttemptError::Error(TxnError::TooLarge));
         }
         let (ran, found) = self.plan.results(prepared).map_err(TxnError::from)?;
@@ -120,23 +144,9 @@ impl Attempt<'_> {
     /// the branch for a failed comparison, then the other. The values of a branch that reads too much are dropped.
     async fn prepare(&self) -> Result<(Vec<Prepared>, [usize; 2]), AttemptError> {
         let parts = &self.plan.parts;
-        let record = &parts[0].key;
-        let ask = |(number, part): (usize, &Part)| PrepareTxn {
-            id: self.id,
-            part: number as u8,
-            key: part.key.clone(),
-            record: record.clone(),
-            txn: part.txn.clone(),
-        };
-        let begin = BeginTxn {
-            request: self.request,
-            others: self.plan.others(),
-            bytes: parts.iter().map(|part| part.txn.bytes()).sum::<usize>() as u32,
-            prepare: ask((0, &parts[0])),
-        };
-        let first = match self.client.raw().write(Command::BeginTxn(begin), self.left()).await {
-            // An earlier call with this request may have committed.
-            Err(Error::OutcomeUnknown) if !self.is_new => {
+        let first = match self.client.raw().write(Command::BeginTxn(self.begin()), self.left()).await {
+            // An earlier call or attempt with this request may have committed.
+            Err(error) if self.is_in_doubt || error == Error::OutcomeUnknown && !self.is_new => {
                 return Err(AttemptError::Error(Error::OutcomeUnknown.into()));
             }
             first => first,
@@ -151,14 +161,11 @@ impl Attempt<'_> {
             }
             part
         };
-        let mut prepared = vec![limit_reads(self.part_result(record, first)?)];
-        let mut others: FuturesUnordered<_> = parts
-            .iter()
-            .enumerate()
-            .skip(1)
-            .map(async |(number, part)| {
-                let outcome = self.client.raw().write(Command::PrepareTxn(ask((number, part))), self.left()).await;
-                (number, self.part_result(&part.key, outcome))
+        let mut prepared = vec![limit_reads(self.part_result(0, first)?)];
+        let mut others: FuturesUnordered<_> = (1..parts.len())
+            .map(async |number| {
+                let outcome = self.client.raw().write(Command::PrepareTxn(self.part(number)), self.left()).await;
+                (number, self.part_result(number, outcome))
             })
             .collect();
         let mut rest: Vec<Option<Prepared>> = parts.iter().map(|_| None).collect();
@@ -172,10 +179,14 @@ impl Attempt<'_> {
 
     /// Converts the answer to a prepared part. Before the decision nothing has happened, even if a call's outcome is
     /// unknown.
-    fn part_result(&self, key: &Key, outcome: Result<Outcome, Error>) -> Result<Prepared, AttemptError> {
+    pub(super) fn part_result(&self, number: usize, outcome: Result<Outcome, Error>) -> Result<Prepared, AttemptError> {
+        let part = &self.plan.parts[number];
         match outcome {
-            Ok(Outcome::Prepared(prepared)) => Ok(prepared),
-            Ok(Outcome::Conflict(other)) => Err(AttemptError::Conflict(key.clone(), other)),
+            Ok(Outcome::Prepared(prepared)) => {
+                self.client.router().shard_times.note(self.map, part.group, prepared.since);
+                Ok(prepared)
+            }
+            Ok(Outcome::Conflict(other)) => Err(AttemptError::Conflict(part.key.clone(), other)),
             Ok(Outcome::TxnOver) => Err(AttemptError::Aborted),
             Ok(Outcome::Transacted { ran, .. }) => Err(AttemptError::AlreadyCommitted(ran)),
             Ok(other) => Err(AttemptError::Error(refused(other))),
@@ -186,9 +197,14 @@ impl Attempt<'_> {
         }
     }
 
-    async fn decide(&self, begun: Stamp, commit: Option<Ran>) -> Result<Outcome, Error> {
-        let record = self.plan.parts[0].key.clone();
-        let decide = DecideTxn { id: self.id, request: self.request, record, begun, commit };
-        self.client.raw().finish(Command::DecideTxn(decide), self.left().max(DECISION_TIMEOUT)).await
+    pub(super) fn decision(&self, begun: Stamp, commit: Option<Ran>) -> DecideTxn {
+        DecideTxn { id: self.id, request: self.request, record: self.plan.parts[0].key.clone(), begun, commit }
+    }
+
+    pub(super) async fn decide(&self, begun: Stamp, commit: Option<Ran>) -> Result<Outcome, Error> {
+        self.client
+            .raw()
+            .finish(Command::DecideTxn(self.decision(begun, commit)), self.left().max(DECISION_TIMEOUT))
+            .await
     }
 }

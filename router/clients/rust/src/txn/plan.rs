@@ -18,7 +18,7 @@ pub(super) struct Plan {
 }
 
 pub(super) struct Part {
-    group: GroupId,
+    pub(super) group: GroupId,
     /// The first key of its shard, by which that shard learns the decision.
     pub(super) key: Key,
     pub(super) txn: Txn,
@@ -71,6 +71,19 @@ impl Plan {
         others.sort_unstable();
         others.dedup();
         others
+    }
+
+    /// The part of each operation, as a staged record numbers them. Each shard must have one part.
+    pub(super) fn order(&self) -> StepOrder {
+        let others = self.others();
+        let number = |&(part, _): &(usize, usize)| match others.binary_search(&self.parts[part].key) {
+            Ok(place) => place as u8 + 1,
+            Err(_) => 0,
+        };
+        StepOrder {
+            success: self.success.iter().map(number).collect(),
+            failure: self.failure.iter().map(number).collect(),
+        }
     }
 
     /// Picks the branch that runs, and puts the parts' results for it in the order of its operations.

@@ -34,6 +34,12 @@ impl WatchToken {
         WatchToken { cluster, incarnation: Incarnation(map.incarnation), positions: BTreeMap::new() }
     }
 
+    /// Returns whether this token is at or after another of the same cluster, in each of that one's shards.
+    pub(crate) fn has_reached(&self, other: &WatchToken) -> bool {
+        (self.cluster, self.incarnation) == (other.cluster, other.incarnation)
+            && other.positions.iter().all(|(shard, position)| self.positions.get(shard) >= Some(position))
+    }
+
     /// Returns whether so many events lie between this token and a newer one that this one may soon be too old.
     pub fn fades_before(&self, newer: &WatchToken) -> bool {
         let since = |group| self.positions.get(group).map_or(0, |at| at.0);

@@ -93,7 +93,7 @@ public final class Transaction {
 
     /** Runs the transaction. A comparison that does not hold is no error: see {@link Result#succeeded()}. */
     public Result commit() {
-        var body = Json.object("compare", comparisons, "success", success, "failure", failure);
+        var body = Json.object("compare", comparisons, "success", success, "failure", failure, "uniqueKey", true);
         var call = new Call("POST", "/txn", body, client.timeout()).keyed().attaching(attached.pieces());
         var response = Futures.await(client.send(call));
         var values = call.values.iterator();
