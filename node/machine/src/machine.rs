@@ -212,7 +212,12 @@ impl Machine {
                 return self.proclaim(request, key, lock_id, value, cx);
             }
 
-            Command::Register(ask) => self.register(ask, cx),
+            Command::Register(ask) => match self.register(ask, false, cx) {
+                // The first attempt was a `StoreInstance`, whose outcome this caller may not know.
+                Outcome::InstanceCreated(done) => Outcome::Registered(done),
+                outcome => outcome,
+            },
+            Command::StoreInstance(ask) => self.register(ask, true, cx),
             Command::Deregister { request, key, instance, session } => {
                 self.deregister(request, &key, &instance, session, cx)
             }

@@ -80,12 +80,14 @@ pub(crate) enum CachedOutcome {
     NoInstance,
     Foreign,
     Limit(Limit),
+    Created(Registered),
 }
 
 impl From<CachedOutcome> for Outcome {
     fn from(kept: CachedOutcome) -> Outcome {
         match kept {
             CachedOutcome::Registered(done) => Outcome::Registered(done),
+            CachedOutcome::Created(done) => Outcome::InstanceCreated(done),
             CachedOutcome::Deregistered(done) => Outcome::Deregistered(done),
             CachedOutcome::Reported { revision } => Outcome::HealthReported { revision },
             CachedOutcome::NoInstance => Outcome::NoInstance,

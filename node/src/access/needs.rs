@@ -127,7 +127,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::FinishRun(FinishRun { key, .. }) => Demand::One(Need::on(Write, key)),
         Command::Break { key, .. } | Command::BreakGrant { key, .. } => Demand::One(Need::on(Break, key)),
         Command::Configure(ask) => Demand::One(named(Write, Config, &ask.key)),
-        Command::Register(ask) => Demand::One(named(Write, Service, &ask.key)),
+        Command::Register(ask) | Command::StoreInstance(ask) => Demand::One(named(Write, Service, &ask.key)),
         Command::ReportHealth { key, .. } => Demand::One(named(Write, Service, key)),
         Command::Deregister { key, .. } => Demand::Either(named(Write, Service, key), named(Break, Service, key)),
         Command::SetWebhook(ask) => {

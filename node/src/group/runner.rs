@@ -359,7 +359,7 @@ impl Runner {
             let since = state.queued_since.take().unwrap_or(now);
             let breaks = breaks::find(&batch.commands);
             self.pacer.entry(recipients.len());
-            let spent = leader.take_allowance(&batch.commands).map(Allowance::spend);
+            let spent = leader.spend_allowance(&batch.commands);
             let proposed = self.group.raft.propose(leader.term, batch).await;
             state.running.push(Box::pin(async move {
                 let mut outcome = proposed.await;

@@ -52,14 +52,15 @@ impl Allowance {
         self.1.discount_large();
     }
 
-    /// Uses it for an entry that starts now. The result must be dropped when the entry is committed or has failed.
-    pub(crate) fn spend(self) -> impl Send + use<> {
+    /// Uses it for an entry that starts now, while this many bytes still wait. The result must be dropped when the entry is
+    /// committed or has failed.
+    pub(crate) fn spend(self, waiting_bytes: usize) -> impl Send + use<> {
         let (in_flight, ended) = oneshot::channel::<()>();
         let began = Instant::now();
         tokio::spawn(async move {
             // A shard without a quorum must not stop the writers of the others.
             let _ = timeout(STEP_MAX, ended).await;
-            if let Some(rest) = self.1.rest_for_requests(self.1.rest_after(began.elapsed())) {
+            if let Some(rest) = self.1.part_of_rest(self.1.rest_after(began.elapsed()), waiting_bytes) {
                 sleep(rest).await;
             }
             drop(self);

@@ -4,7 +4,7 @@
 //! CPU, disk or network slows them down, and not the requests. A lower priority would not do: it does not apply to the
 //! other nodes, and on a busy machine the work might never finish.
 //!
-//! Clients wait for large writes and answers, so those rest only as far as there are small requests to make way for.
+//! Clients wait for large writes and answers, so those rest only in a flood, or to make way for small requests.
 
 use std::{
     fmt,
@@ -29,6 +29,8 @@ const SMOOTHING: Duration = Duration::from_millis(200);
 
 /// The small requests in a second from which large writes and answers take their full rest.
 const MANY_REQUESTS: f64 = 1_000.0;
+/// They also do if this many of their bytes wait, because such a flood would delay even a lone request.
+const FLOOD_BYTES: usize = 3 << 20;
 
 /// The total time for which a thread has been running, and for which it has waited for a core.
 #[derive(Clone, Copy, Default)]
@@ -129,9 +131,11 @@ impl Load {
         step.min(STEP_MAX).mul_f64(1.0 / share - 1.0)
     }
 
-    /// The part of a rest that a large write or answer takes. It is rounded down, because timers round up.
-    pub(crate) fn rest_for_requests(&self, rest: Duration) -> Option<Duration> {
-        let millis = (rest.as_secs_f64() * 1e3 * self.shares(Instant::now()).requests + 0.25) as u64;
+    /// The part of a rest that a large write or answer takes, if this many bytes wait behind it. It is rounded down, because
+    /// timers round up.
+    pub(crate) fn part_of_rest(&self, rest: Duration, waiting_bytes: usize) -> Option<Duration> {
+        let share = if waiting_bytes >= FLOOD_BYTES { 1.0 } else { self.shares(Instant::now()).requests };
+        let millis = (rest.as_secs_f64() * 1e3 * share + 0.25) as u64;
         (millis > 0).then(|| Duration::from_millis(millis))
     }
 }
@@ -187,6 +191,23 @@ mod tests {
         tokio::time::sleep(SMOOTHING).await;
         let Shares { busy, waiting, .. } = load.shares(Instant::now());
         assert_eq!((busy, waiting), (1.0, 0.25));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_values_rest_only_beside_small_requests_or_in_a_flood() {
+        let (load, rest) = (Load::default(), Duration::from_millis(8));
+        for (requests, large, waiting, expected) in [
+            (0, 0, 0, None),
+            (200, 200, 0, None),
+            (100, 0, 0, Some(rest / 2)),
+            (900, 0, 0, Some(rest)),
+            (0, 0, FLOOD_BYTES, Some(rest)),
+        ] {
+            load.count(requests);
+            (0..large).for_each(|_| load.discount_large());
+            tokio::time::sleep(SMOOTHING).await;
+            assert_eq!(load.part_of_rest(rest, waiting), expected, "{requests} requests");
+        }
     }
 
     #[tokio::test]

@@ -439,4 +439,7 @@ pub enum Command {
         /// The key of the shard.
         key: Key,
     },
+
+    /// [`Command::Register`], but the outcome is [`Outcome::InstanceCreated`] if the service had no instance with the id.
+    StoreInstance(Register),
 }

@@ -112,7 +112,7 @@ impl Command {
 
             Command::Configure(ask) => CommandFacts { grows: ask.change != Change::Delete, ..CLIENT.key(&ask.key) },
 
-            Command::Register(ask) => CLIENT.key(&ask.key).session(ask.session).grows(),
+            Command::Register(ask) | Command::StoreInstance(ask) => CLIENT.key(&ask.key).session(ask.session).grows(),
             Command::Deregister { key, session, .. } => CommandFacts { session: *session, ..CLIENT.key(key) },
             Command::ReportHealth { key, session, .. } => CLIENT.key(key).session(*session),
 
@@ -231,7 +231,7 @@ impl Command {
                 };
                 name(&ask.key) + content
             }
-            Command::Register(ask) => {
+            Command::Register(ask) | Command::StoreInstance(ask) => {
                 let tags: usize = ask.spec.tags.iter().map(|tag| tag.len() + 4).sum();
                 let spec = ask.spec.address.len() + tags + metadata(&ask.spec.metadata);
                 name(&ask.key) + ask.instance.as_str().len() + spec
@@ -284,7 +284,7 @@ impl Command {
             Command::Proclaim { key, value, .. } => fields::proclaim(key, value),
             Command::BreakDeadlock(ask) => fields::break_deadlock(ask),
             Command::Configure(ask) => fields::configure(ask),
-            Command::Register(ask) => fields::register(ask),
+            Command::Register(ask) | Command::StoreInstance(ask) => fields::register(ask),
             Command::Deregister { key, instance, .. } | Command::ReportHealth { key, instance, .. } => {
                 fields::id(key, instance)
             }

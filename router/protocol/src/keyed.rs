@@ -33,6 +33,7 @@ impl Command {
         let request = match self {
             Command::Configure(Configure { request, .. })
             | Command::Register(Register { request, .. })
+            | Command::StoreInstance(Register { request, .. })
             | Command::Deregister { request, .. }
             | Command::ReportHealth { request, .. }
             | Command::SetWebhook(SetWebhook { request, .. })

@@ -124,6 +124,7 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
         | Outcome::VersionMismatch { .. }
         | Outcome::NoConfig
         | Outcome::Registered(_)
+        | Outcome::InstanceCreated(_)
         | Outcome::Deregistered(_)
         | Outcome::HealthReported { .. }
         | Outcome::Dropped { .. } => Problem::unexpected_answer(),

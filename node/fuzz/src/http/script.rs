@@ -156,7 +156,10 @@ fn may_answer(command: &Command, outcome: &Outcome) -> bool {
     let acquires = matches!(command, Command::Acquire(_));
     let configures = matches!(command, Command::Configure(_));
     let puts = matches!(command, Command::Configure(configure) if configure.change.content().is_some());
-    let registers = matches!(command, Command::Register(_) | Command::Deregister { .. } | Command::ReportHealth { .. });
+    let registers = matches!(
+        command,
+        Command::Register(_) | Command::StoreInstance(_) | Command::Deregister { .. } | Command::ReportHealth { .. }
+    );
     let webhooks = matches!(command, Command::SetWebhook(_) | Command::DropWebhook { .. } | Command::SettleDead(_));
     let converts = matches!(command, Command::Convert(_));
     let held = converts
@@ -164,7 +167,7 @@ fn may_answer(command: &Command, outcome: &Outcome) -> bool {
             command,
             Command::Release { .. } | Command::ReleaseHeld { .. } | Command::Renew { .. } | Command::Proclaim { .. }
         );
-    let by_a_session = acquires || held || matches!(command, Command::Register(_));
+    let by_a_session = acquires || held || matches!(command, Command::Register(_) | Command::StoreInstance(_));
     match outcome {
         Outcome::AlreadyHeld(_) => acquires,
         Outcome::Held(_) | Outcome::WaitTimeout(_) | Outcome::Mismatch { .. } | Outcome::Queued { .. } => {
@@ -197,7 +200,7 @@ fn outcome(command: &Command, turn: usize) -> Outcome {
             revision: Revision(u64::MAX),
             updated: WallMs(u64::MAX),
         }),
-        Command::Register(_) => Outcome::Registered(Registered {
+        Command::Register(_) | Command::StoreInstance(_) => Outcome::Registered(Registered {
             revision: Revision(u64::MAX),
             registered: WallMs(u64::MAX),
             replaced: Some(machine::session(2)),

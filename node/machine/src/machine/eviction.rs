@@ -30,6 +30,7 @@ impl Machine {
         let (scope, request, outcome) = match command {
             Command::Configure(ask) => (Scope::Configs, ask.request, Outcome::TooOld),
             Command::Register(Register { request, .. })
+            | Command::StoreInstance(Register { request, .. })
             | Command::Deregister { request, .. }
             | Command::ReportHealth { request, .. } => (Scope::Services, *request, Outcome::TooOld),
             Command::SetWebhook(SetWebhook { request, .. })

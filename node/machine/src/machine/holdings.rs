@@ -202,7 +202,7 @@ impl Machine {
             _ if self.is_evicted(command) => true,
             Command::OpenSession { session, .. } => self.home.get(*session).is_some(),
             Command::Configure(ask) => self.configs.requests.has(ask.request, now),
-            Command::Register(ask) => self.services.requests.has(ask.request, now),
+            Command::Register(ask) | Command::StoreInstance(ask) => self.services.requests.has(ask.request, now),
             Command::SetWebhook(SetWebhook { request, .. }) | Command::SettleDead(SettleDead { request, .. }) => {
                 self.webhooks.answers.has(*request, now)
             }

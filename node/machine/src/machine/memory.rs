@@ -71,7 +71,7 @@ pub fn added_memory(command: &Command) -> usize {
         Command::StartRun(StartRun { key, .. })
         | Command::RecordStart(StartRun { key, .. })
         | Command::ClaimJob(ClaimJob { key, .. }) => heap::JOB + heap::name(&key.name),
-        Command::Register(ask) => heap::instance(&ask.key.name, &ask.instance, &ask.spec),
+        Command::Register(ask) | Command::StoreInstance(ask) => heap::instance(&ask.key.name, &ask.instance, &ask.spec),
         other => heap::CONFIG_PATH + heap::allocation(other.size()),
     }
 }

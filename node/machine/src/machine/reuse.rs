@@ -69,9 +69,10 @@ impl Machine {
         let request = *command.keyed_mut().filter(|request| **request & MARK_BITS == MARK)?;
         let used = match command {
             Command::Configure(_) => self.configs.requests.used(request, now),
-            Command::Register(_) | Command::Deregister { .. } | Command::ReportHealth { .. } => {
-                self.services.requests.used(request, now)
-            }
+            Command::Register(_)
+            | Command::StoreInstance(_)
+            | Command::Deregister { .. }
+            | Command::ReportHealth { .. } => self.services.requests.used(request, now),
             Command::SetWebhook(_)
             | Command::DropWebhook { .. }
             | Command::RecordKey { .. }

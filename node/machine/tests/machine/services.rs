@@ -261,3 +261,19 @@ fn a_damaged_registry_is_refused_or_valid() {
         assert_eq!(machine.counts().instances, ByHealth::default());
     });
 }
+
+#[test]
+fn storing_an_instance_reports_a_new_id_even_to_its_retry() {
+    let mut shard = Shard::new(2);
+    let [first, same, by_another] = [0, 0, 1].map(|who| match shard.register(who, "a", spec()) {
+        Command::Register(ask) => ask,
+        other => panic!("{other:?}"),
+    });
+    let Outcome::InstanceCreated(done) = shard.one(Command::StoreInstance(first.clone())) else { panic!() };
+    for later in [same, by_another] {
+        assert!(is_done(&shard.one(Command::StoreInstance(later))));
+    }
+    shard.restores_unchanged();
+    assert_eq!(shard.one(Command::StoreInstance(first.clone())), Outcome::InstanceCreated(done));
+    assert_eq!(shard.one(Command::Register(first)), Outcome::Registered(done));
+}

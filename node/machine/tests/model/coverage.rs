@@ -358,6 +358,7 @@ impl Coverage {
                 | Command::Configure(_)
                 | Command::Proclaim { .. }
                 | Command::Register(_)
+                | Command::StoreInstance(_)
                 | Command::Deregister { .. }
                 | Command::ReportHealth { .. }
                 | Command::SetWebhook(_)

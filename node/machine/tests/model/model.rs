@@ -187,6 +187,7 @@ impl Model {
             Command::Configure(ask) => self.configure(ask),
             Command::Proclaim { request, key, lock_id, value } => self.proclaim(*request, key, *lock_id, value, seen),
             Command::Register(ask) => self.register(ask),
+            Command::StoreInstance(_) => panic!("the tests of services cover the one outcome in which it differs"),
             Command::Deregister { request, key, instance, session } => {
                 self.deregister(*request, key, instance, *session)
             }

@@ -93,6 +93,7 @@ impl Leader {
                 | command @ Command::NumberWaiter { session, .. }
                 | command @ Command::ClaimJob(ClaimJob { session, .. })
                 | command @ Command::Register(Register { session, .. })
+                | command @ Command::StoreInstance(Register { session, .. })
                 | command @ Command::Reserve(Reserve { session, .. }),
             ) => self.queue_when_attached(machine, session, command, reply, until),
             Op::Write(Command::StartRun(ask)) => {

@@ -88,8 +88,9 @@ impl Leader {
         self.queues.large.allowance = (used > 0).then_some(allowance);
     }
 
-    /// The allowance for an entry of these commands, if it has large writes.
-    pub(crate) fn take_allowance(&mut self, commands: &[Command]) -> Option<Allowance> {
-        self.queues.large.allowance.take_if(|_| commands.iter().any(is_large))
+    /// [Spends](Allowance::spend) the allowance on an entry of these commands, if it has large writes.
+    pub(crate) fn spend_allowance(&mut self, commands: &[Command]) -> Option<impl Send + use<>> {
+        let large = &mut self.queues.large;
+        Some(large.allowance.take_if(|_| commands.iter().any(is_large))?.spend(large.bytes))
     }
 }

@@ -74,12 +74,14 @@ impl Leader {
             | Command::ClaimJob(_)
             | Command::StartRun(_)
             | Command::Reserve(_)
-            | Command::Register(_) => check_session(caller, owner),
+            | Command::Register(_)
+            | Command::StoreInstance(_) => check_session(caller, owner),
             Command::Deregister { key, .. } => check_instance(caller, key, owner),
             _ => check(caller, RuleKind::Session, Some(owner), None),
         });
         of_session.or_else(|| match command {
             Command::Register(Register { key, instance, .. })
+            | Command::StoreInstance(Register { key, instance, .. })
             | Command::Deregister { key, instance, session: None, .. } => {
                 check_instance(caller, key, machine.instance_owner(&key.name, instance)?)
             }

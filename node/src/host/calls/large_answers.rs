@@ -2,7 +2,7 @@
 //!
 //! A short request can ask for megabytes. Copying and encrypting hundreds of such answers occupies the thread that sends
 //! the heartbeats, and fills the connections that carry them, so leaders lose their shards. Large answers therefore leave
-//! through one queue, with pauses that grow with the rate of small requests, and when the thread is busy.
+//! through one queue, with [pauses](Load::part_of_rest) that grow when the thread is busy.
 //! Small answers overtake them.
 //!
 //! The queue is short, because a client takes a late answer for a lost one. A read that does not fit is refused as
@@ -32,7 +32,7 @@ const CONNECTION_BYTES: usize = 8 << 20;
 const NODE_BYTES: usize = 24 << 20;
 /// The same for transactions, which have been applied and cannot simply run again.
 const TXN_BYTES: usize = 256 << 20;
-/// The bytes between two pauses, and the pause for them beside many small requests, which limits a node to 250 MiB a second.
+/// The bytes between two pauses, and the full pause for them, which limits a node to 250 MiB a second.
 const TURN_BYTES: usize = 512 << 10;
 const PAUSE: Duration = Duration::from_millis(2);
 /// A pause that ends later than this shows that the thread is busy, and is extended by the delay up to a limit.
@@ -84,7 +84,7 @@ impl LargeAnswers {
             reply.send(Ok(response));
             sent += bytes;
             if sent >= TURN_BYTES {
-                let pause = load.rest_for_requests(PAUSE * (sent / TURN_BYTES) as u32);
+                let pause = load.part_of_rest(PAUSE * (sent / TURN_BYTES) as u32, self.queue.lock().bytes);
                 sent %= TURN_BYTES;
                 match pause {
                     Some(pause) => sleep(pause).await,

@@ -182,6 +182,8 @@ pub enum Outcome {
     Created(Configured),
     /// The shard has prepared its part of the transaction.
     Promised(crate::Promise),
+    /// The instance is registered, and its id is new.
+    InstanceCreated(Registered),
 }
 
 impl Outcome {

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
+use wardlock_placement::ClusterVersion;
 use wardlock_protocol::{
     Answer, ClientInfo, Command, Deregistered, InstanceSpec, InstanceView, Key, Metadata, Millis, Name, Outcome, Query,
     Register, Registered, SessionId, limits,
@@ -192,18 +193,26 @@ impl<B: Backend> Api<B> {
         let request = request.unwrap_or_else(|| self.backend().random_key());
         let register = |session, private| {
             let (key, instance, spec) = (key.clone(), id.clone(), spec.clone());
-            Command::Register(Register { request, key, instance, session, private, spec, health })
+            Register { request, key, instance, session, private, spec, health }
         };
         let (session, done, is_new) = match (session, ttl) {
             (Some(session), None) => {
-                let is_new = self.read_instance(&key.name, &id, call).await?.is_none();
-                match self.backend().write(register(session, false), call.timeout).await? {
+                // Before cluster version 8, a shard does not say whether an id is new.
+                let (command, is_new) = if self.backend().shard_map().roster.cluster_version >= ClusterVersion::LATEST {
+                    (Command::StoreInstance(register(session, false)), false)
+                } else {
+                    let present = self.read_instance(&key.name, &id, call).await?;
+                    (Command::Register(register(session, false)), present.is_none())
+                };
+                match self.backend().write(command, call.timeout).await? {
+                    Outcome::InstanceCreated(done) => (session, done, true),
                     Outcome::Registered(done) => (session, done, is_new),
                     other => return Err(outcome::refusal(other)),
                 }
             }
             (None, Some(ttl)) => {
-                self.register_for(ttl, &key.name, &id, call, |session| register(session, true)).await?
+                self.register_for(ttl, &key.name, &id, call, |session| Command::Register(register(session, true)))
+                    .await?
             }
             (None, None) => {
                 let detail =

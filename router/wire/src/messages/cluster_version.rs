@@ -32,7 +32,9 @@ impl Body {
 /// The lowest cluster version at which a command may be logged.
 pub fn min_cluster_version(command: &Command) -> ClusterVersion {
     match command {
-        Command::RaiseVersion { .. } | Command::ReleaseHeld { .. } => ClusterVersion::LATEST,
+        Command::RaiseVersion { .. } | Command::ReleaseHeld { .. } | Command::StoreInstance(_) => {
+            ClusterVersion::LATEST
+        }
         Command::Acquire(Acquire { key, mode: Mode::Tree(_), .. })
         | Command::Convert(Convert { key, mode: Mode::Tree(_), .. })
             if !key.name.as_str().starts_with('{') =>

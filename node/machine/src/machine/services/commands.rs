@@ -31,7 +31,7 @@ impl Machine {
 
     /// Registers an instance, or replaces the one with the same id. A missing attachment is not stored, so a retry
     /// tries again.
-    pub(crate) fn register(&mut self, ask: Register, cx: &ApplyContext<'_>) -> Outcome {
+    pub(crate) fn register(&mut self, ask: Register, reports_new: bool, cx: &ApplyContext<'_>) -> Outcome {
         if !fields::register(&ask) {
             return Outcome::Limit(Limit::Field);
         }
@@ -40,7 +40,11 @@ impl Machine {
             return outcome;
         }
         let request = ask.request;
-        let kept = self.enter(ask, attachment, cx);
+        let is_new = reports_new && self.services.get(&ask.key.name, &ask.instance).is_none();
+        let kept = match self.enter(ask, attachment, cx) {
+            CachedOutcome::Registered(done) if is_new => CachedOutcome::Created(done),
+            kept => kept,
+        };
         self.keep(request, kept)
     }
 

@@ -172,11 +172,11 @@ impl Machine {
             let forgotten = forgotten > Stamp(0) && ask.begun <= forgotten && (ask.commit.is_some() || may_be_staged);
             return match answered {
                 Some(answered) => answered,
-                None if forgotten => Outcome::TooOld,
+                None if forgotten && ask.commit.is_some() => Outcome::TooOld,
                 None => {
                     // Later messages of this transaction are refused.
                     self.txns.note_over(id, now);
-                    Outcome::TxnOver
+                    if forgotten { Outcome::TooOld } else { Outcome::TxnOver }
                 }
             };
         };

@@ -223,6 +223,7 @@ impl ShardRequest {
                     | Command::BeginTxn(_)
                     | Command::StageRecord(_)
                     | Command::Register(_)
+                    | Command::StoreInstance(_)
                     | Command::Deregister { .. }
                     | Command::ReportHealth { .. }
                     | Command::SetWebhook(_)

@@ -17,7 +17,6 @@ use wardlock_protocol::*;
 use super::{
     Committed, TxnError,
     coordinator::{Attempt, AttemptError, DECISION_TIMEOUT},
-    refused,
 };
 use crate::{Client, Error, WatchToken};
 
@@ -73,26 +72,25 @@ impl Attempt<'_> {
         });
         let (first, others) = join(first, try_join_all(others)).await;
         let has_no_record = first.as_ref().is_err_and(|error| *error != Error::OutcomeUnknown);
-        let may_have_ended = matches!(first, Ok(Outcome::TxnOver) | Err(Error::OutcomeUnknown));
         let (begun, failure) = match (self.staged(0, first), others) {
             (Ok(first), Ok(others)) => return self.commit(first, others),
-            (Ok(first), Err(failure)) => (first.since, failure),
-            (Err(failure), _) => (Stamp(0), failure),
+            (Ok(first), Err(failure)) => (Some(first.since), failure),
+            (Err(failure), _) => (None, failure),
         };
-        if !has_no_record {
-            match self.decide(begun, None).await {
-                Ok(Outcome::TxnOver) => {}
-                // The record's leader has found all parts. The next attempt gets the stored result.
-                Ok(Outcome::Committed { .. }) => return Err(AttemptError::InDoubt),
-                Ok(other) => return Err(refused(other).into()),
-                Err(_) => return Err(TxnError::from(Error::OutcomeUnknown).into()),
-            }
-        }
-        if begun == Stamp(0) {
-            // No record tells the other shards.
+        let decision =
+            if has_no_record { Ok(Outcome::TxnOver) } else { self.decide(begun.unwrap_or(known[0]), None).await };
+        let failure = match decision {
+            Ok(Outcome::TxnOver) => failure,
+            // The record's leader has found all parts. The next attempt gets the stored result.
+            Ok(Outcome::Committed { .. }) => return Err(AttemptError::InDoubt),
+            Ok(Outcome::TooOld) => AttemptError::InDoubt,
+            Ok(_) | Err(_) => return Err(TxnError::from(Error::OutcomeUnknown).into()),
+        };
+        if begun.is_none() {
+            // There may be no record that tells the other shards.
             tokio::spawn(send_all(self.client, self.apply_others(None).collect()));
         }
-        Err(if may_have_ended { AttemptError::InDoubt } else { failure })
+        Err(failure)
     }
 
     /// Converts the answer to a part. A shard that does not answer in time gets no further staged parts for now: while it
