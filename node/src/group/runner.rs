@@ -358,7 +358,7 @@ impl Runner {
             self.metrics.proposed(recipients.len());
             let since = state.queued_since.take().unwrap_or(now);
             let breaks = breaks::find(&batch.commands);
-            self.pacer.entry(recipients.len());
+            self.pacer.entry(batch.commands.iter().filter(|command| !command.ends_txn()).count());
             let spent = leader.spend_allowance(&batch.commands);
             let proposed = self.group.raft.propose(leader.term, batch).await;
             state.running.push(Box::pin(async move {

@@ -331,6 +331,8 @@ fn a_transaction_that_only_reads_sees_one_moment() {
         for name in paths.iter().chain([&early]) {
             client.config(name).put("text/plain", b"old").await.expect("it is written");
         }
+        // After this, the client knows revisions at which the paths had their old values.
+        client.txn().get(&early).get(&paths[1]).commit().await.expect("it is read");
         // The undecided transaction holds back the read of its path, while the other path is read and then changed.
         let coordinator = Coordinator::new(&client, &paths);
         let since = coordinator.begin(puts(&paths[0])).await;

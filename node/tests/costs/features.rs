@@ -121,7 +121,8 @@ async fn configuration(meter: &mut Meter, paths: &[String]) {
         let puts = txn(|path| json!({"op": "put", "path": path, "value": "d", "keepType": true}));
         meter.count("the same, keeping the types", "POST", "/txn", puts).await;
         let gets = txn(|path| json!({"op": "get", "path": path}));
-        meter.count(&format!("a transaction that reads {place}"), "POST", "/txn", gets).await;
+        meter.count(&format!("a transaction that reads {place}"), "POST", "/txn", gets.clone()).await;
+        meter.count("the same, if nothing has changed since", "POST", "/txn", gets).await;
     }
     meter.count("list paths", "GET", "/config?prefix=app/", Value::Null).await;
     meter.count("read a prefix", "GET", "/config:snapshot?prefix=app/", Value::Null).await;

@@ -25,10 +25,16 @@ type answer struct {
 
 func (a answer) isSuccess() bool { return a.Status < 300 }
 
+// A reserver is a result with a long list. Growing that while it is decoded would take a third of the time.
+type reserver interface{ reserve(body []byte) }
+
 // decode decodes the body into result, and gives it the attached bytes if it has an [attachment].
 func (a answer) decode(result any) error {
 	if receiver, ok := result.(interface{ receive([]byte) }); ok {
 		receiver.receive(a.attached)
+	}
+	if list, ok := result.(reserver); ok {
+		list.reserve(a.Body)
 	}
 	return unmarshal(a.Body, result)
 }

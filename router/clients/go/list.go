@@ -1,23 +1,34 @@
 package wardlock
 
 import (
+	"bytes"
 	"context"
 	"net/url"
+	"strconv"
 )
+
+const pageItems = 1000
+
+// A listPage has one of the three lists.
+type listPage[T any] struct {
+	Locks     []T    `json:"locks"`
+	Services  []T    `json:"services"`
+	Instances []T    `json:"instances"`
+	Next      string `json:"next"`
+	Token     string `json:"token"`
+}
+
+func (p *listPage[T]) reserve(body []byte) {
+	p.Instances = make([]T, 0, min(bytes.Count(body, []byte(`"instanceId"`)), pageItems))
+}
 
 // list reads all pages of a list of locks, services or instances. It also returns the watch token of the first page,
 // from which a watch sees every change that the pages may have missed.
 func list[T any](ctx context.Context, c *Client, path string, query url.Values) ([]T, string, error) {
 	var all []T
 	var token string
-	for query.Set("limit", "1000"); ; {
-		var page struct {
-			Locks     []T    `json:"locks"`
-			Services  []T    `json:"services"`
-			Instances []T    `json:"instances"`
-			Next      string `json:"next"`
-			Token     string `json:"token"`
-		}
+	for query.Set("limit", strconv.Itoa(pageItems)); ; {
+		var page listPage[T]
 		if err := c.get(ctx, path+"?"+query.Encode(), &page); err != nil {
 			return nil, "", err
 		}

@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"bytes"
 	"context"
 	"net/url"
 	"slices"
@@ -71,6 +72,11 @@ type part struct {
 	CompleteAfterMs *int64   `json:"completeAfterMs"`
 }
 
+func (p *part) reserve(body []byte) {
+	paths, _, _ := bytes.Cut(body, []byte(`"]`))
+	p.Paths = make([]string, 0, bytes.Count(paths, []byte(`","`))+1)
+}
+
 // readState collects the parts up to the next token.
 func readState(ctx context.Context, f *feed) (state, error) {
 	var s state
@@ -98,7 +104,7 @@ func readState(ctx context.Context, f *feed) (state, error) {
 	return s, nil
 }
 
-func (p part) appendValues(values []Value) ([]Value, error) {
+func (p *part) appendValues(values []Value) ([]Value, error) {
 	if min(len(p.Paths), len(p.Versions), len(p.ContentTypes)) < len(p.Sizes) {
 		return nil, newError("internal", nil, "the lists of a snapshot differ in length")
 	}

@@ -200,8 +200,8 @@ pub enum Query {
         limit: u32,
         /// The most bytes of the page; the machine has a bound, too.
         bytes: u32,
-        /// Whether the entries have their values.
-        with_values: bool,
+        /// What the entries have.
+        detail: ScanDetail,
     },
     /// [`Query::Events`] with their transactions. The answer is [`Answer::Events`] if there are none.
     Changes {
@@ -296,7 +296,22 @@ pub enum Answer {
         next_versions: Vec<Version>,
         /// `None` if the values have too many bytes.
         results: Option<Box<Prepared>>,
+        /// None of the paths has changed after this revision.
+        changed: Revision,
+        /// The shard's present revision.
+        revision: Revision,
     },
+}
+
+/// What a scan of the configuration returns of each path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScanDetail {
+    /// All but the value.
+    Versions,
+    /// All.
+    Values,
+    /// Neither the value nor its type, which would take much of the time of a long list.
+    Paths,
 }
 
 impl Answer {

@@ -22,8 +22,8 @@ use wardlock_client::{
 };
 use wardlock_placement::{GroupId, NodeId, Order, Progress, ShardMap};
 use wardlock_protocol::{
-    Acquire, Answer, Blob, Command, Convert, Key, Name, Object, Outcome, Pattern, Query, Revision, SessionId, Token,
-    Txn, Version,
+    Acquire, Answer, Blob, Command, Convert, Key, Name, Object, Outcome, Pattern, Query, Revision, ScanDetail,
+    SessionId, Token, Txn, Version,
 };
 use wardlock_wire::{
     Heat, Hottest, KeepAliveStats, KeptAlive, Outstanding, SessionNearExpiry, Status,
@@ -125,7 +125,7 @@ pub trait Backend: Send + Sync + 'static {
     fn snapshot(
         &self,
         prefix: &str,
-        with_values: bool,
+        detail: ScanDetail,
         timeout: Duration,
     ) -> impl Future<Output = Result<Snapshot, WatchError>> + Send;
 
@@ -295,8 +295,8 @@ impl Backend for Client {
         ElectionSource::watch(self, patterns, since, timeout).await
     }
 
-    async fn snapshot(&self, prefix: &str, with_values: bool, timeout: Duration) -> Result<Snapshot, WatchError> {
-        self.raw().snapshot(prefix, with_values, timeout).await
+    async fn snapshot(&self, prefix: &str, detail: ScanDetail, timeout: Duration) -> Result<Snapshot, WatchError> {
+        self.raw().snapshot(prefix, detail, timeout).await
     }
 
     fn subscribe(&self, prefix: String, since: Option<WatchToken>) -> BoxStream<'static, Result<Update, WatchError>> {

@@ -134,7 +134,7 @@ impl Backend for Fake {
     }
 
     /// Acts as if one page of a list, which the test has prepared, had all values.
-    async fn snapshot(&self, prefix: &str, _: bool, timeout: Duration) -> Result<Snapshot, WatchError> {
+    async fn snapshot(&self, prefix: &str, _: ScanDetail, timeout: Duration) -> Result<Snapshot, WatchError> {
         let query = Query::Configs { prefix: prefix.to_owned(), after: None, limit: limits::PAGE as u32 };
         match self.page_with_token(query, timeout).await? {
             (Answer::Configs(values), token) => Ok(Snapshot::new(values, token)),

@@ -14,7 +14,7 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use wardlock_client::{Client, ConfigEntry};
-use wardlock_protocol::{Answer, ConfigView, Key, Name, Query, Version, limits};
+use wardlock_protocol::{Answer, ConfigView, Key, Name, Query, ScanDetail, Version, limits};
 use wardlock_router::api::documents;
 
 use self::entry::{existing, guess, path, say, unchanged, version, versions, warn_of_invalid_json};
@@ -303,9 +303,10 @@ async fn stale_paths(ls: &Ls, client: &Client) -> Result<Vec<ConfigView>, Failur
 }
 
 async fn ls(ls: &Ls, client: &Client, format: Format) -> Result<ExitCode, Failure> {
+    let detail = if ls.values { ScanDetail::Values } else { ScanDetail::Versions };
     let all = match ls.freshness.stale {
         true => stale_paths(ls, client).await?,
-        false => client.raw().snapshot(&ls.prefix, ls.values, TIMEOUT).await.map_err(Failure::error)?.values,
+        false => client.raw().snapshot(&ls.prefix, detail, TIMEOUT).await.map_err(Failure::error)?.values,
     };
     if ls.values {
         return show_values(&all, format);

@@ -34,7 +34,7 @@ pub fn queries(data: &[u8]) {
             );
             assert!(values.windows(2).all(|pair| pair[0].path < pair[1].path), "a list out of order");
         }
-        (Query::Evaluate { txn, bytes, .. }, Answer::Evaluated { next_versions, results }) => {
+        (Query::Evaluate { txn, bytes, .. }, Answer::Evaluated { next_versions, results, .. }) => {
             assert_eq!(next_versions.len(), txn.keys().count());
             let found = results.iter().flat_map(|results| results.success.found.iter().chain(&results.failure.found));
             assert!(found.flatten().map(|content| content.value.len()).sum::<usize>() <= *bytes as usize);

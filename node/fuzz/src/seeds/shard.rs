@@ -158,7 +158,7 @@ pub(super) fn all_queries() -> Vec<Query> {
         Query::Config { key: Key::config(machine::key(0).name), version: Some(Version(1)) },
         Query::Versions { key: Key::config(machine::key(0).name) },
         Query::Configs { prefix: "a".into(), after: Some("a".into()), limit: 2 },
-        Query::Values { prefix: "a".into(), after: None, limit: 2, bytes: 500, with_values: true },
+        Query::Values { prefix: "a".into(), after: None, limit: 2, bytes: 500, detail: ScanDetail::Values },
         Query::Changes {
             after: Revision(0),
             patterns: vec![Pattern { kind: Kind::Config, name: String::new(), prefix: true }],

@@ -79,7 +79,7 @@ impl<K: Ord, V> SharedMap<K, V> {
         self.starting_at(range.start_bound()).take_while(move |(key, _)| range.contains(key))
     }
 
-    fn starting_at(&self, from: Bound<&K>) -> Iter<'_, K, V> {
+    pub(crate) fn starting_at(&self, from: Bound<&K>) -> Iter<'_, K, V> {
         Iter { map: self, leaf: self.root.as_ref().map_or(&[], |root| root.seek(from)) }
     }
 }

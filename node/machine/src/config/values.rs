@@ -41,16 +41,21 @@ impl Entry {
     }
 
     pub(crate) fn view(&self, path: &Name, with_value: bool) -> ConfigView {
+        self.view_in(path, if with_value { ScanDetail::Values } else { ScanDetail::Versions })
+    }
+
+    pub(crate) fn view_in(&self, path: &Name, detail: ScanDetail) -> ConfigView {
         let content = self.content.as_ref();
+        let content_type = content.filter(|_| detail != ScanDetail::Paths).map(|content| content.content_type.clone());
         ConfigView {
             path: path.clone(),
             version: self.version,
             revision: self.revision,
             updated: self.updated,
             deleted: content.is_none(),
-            content_type: content.map(|content| content.content_type.clone()).unwrap_or_default(),
+            content_type: content_type.unwrap_or_default(),
             size: content.map_or(0, |content| content.value.len() as u32),
-            value: content.filter(|_| with_value).map(|content| content.value.clone()),
+            value: content.filter(|_| detail == ScanDetail::Values).map(|content| content.value.clone()),
         }
     }
 }
@@ -194,7 +199,7 @@ impl Configs {
     /// The same with their present values. It walks the stored paths, which saves a search for each, and lets the index
     /// skip the deleted ones.
     pub(crate) fn present(&self, from: Bound<Name>) -> impl Iterator<Item = (&Name, &Entry)> {
-        let mut stored = self.paths.range((from, Bound::Unbounded));
+        let mut stored = self.paths.starting_at(from.as_ref());
         std::iter::from_fn(move || {
             loop {
                 let (path, versions) = stored.next()?;
@@ -202,7 +207,7 @@ impl Configs {
                     return Some((path, entry));
                 }
                 let next = self.paths(Bound::Excluded(path.clone())).next()?;
-                stored = self.paths.range((Bound::Included(next.clone()), Bound::Unbounded));
+                stored = self.paths.starting_at(Bound::Included(next));
             }
         })
     }

@@ -17,13 +17,13 @@ impl Machine {
         after: Option<&str>,
         viewer: &dyn Viewer,
         (limit, bytes): (usize, usize),
-        with_values: bool,
+        detail: ScanDetail,
     ) -> Answer {
         let (mut values, mut left) = (Vec::new(), bytes.min(limits::ANSWER_BYTES));
         let pattern = Pattern { kind: Kind::Config, name: prefix.to_owned(), prefix: true };
         let settled = self.undecided(&[pattern], viewer).is_empty().then(|| self.manager.events.last_marked());
         for (path, entry) in seen(viewer, Kind::Config, prefix, after, |from| self.configs.present(from)) {
-            let view = entry.view(path, with_values);
+            let view = entry.view_in(path, detail);
             if values.len() >= limit.min(limits::SCAN) || view.bytes() > left {
                 return Answer::Values { values, more: true, settled };
             }

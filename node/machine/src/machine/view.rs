@@ -84,8 +84,8 @@ impl Machine {
                 Answer::Events(self.event_page(*after, patterns, viewer, page(*limit)))
             }
             Query::Changes { after, patterns, limit, .. } => self.changes(*after, patterns, viewer, page(*limit)),
-            Query::Values { prefix, after, limit, bytes, with_values } => {
-                self.values(prefix, after.as_deref(), viewer, (*limit as usize, *bytes as usize), *with_values)
+            Query::Values { prefix, after, limit, bytes, detail } => {
+                self.values(prefix, after.as_deref(), viewer, (*limit as usize, *bytes as usize), *detail)
             }
             Query::Evaluate { txn, bytes, .. } => self.evaluate(txn, *bytes as usize),
             Query::Webhook { key } => {

@@ -239,7 +239,7 @@ fn queries() -> Vec<Query> {
         Query::Versions { key: key() },
         Query::Configs { prefix: text(), after: after(), limit },
         Query::Events { after: Revision(u64::MAX), patterns: patterns(), limit },
-        Query::Values { prefix: text(), after: after(), limit, bytes: limit, with_values: true },
+        Query::Values { prefix: text(), after: after(), limit, bytes: limit, detail: ScanDetail::Values },
         Query::Changes { after: Revision(u64::MAX), patterns: patterns(), limit, awaited: vec![TxnMark(u64::MAX); 99] },
         Query::Evaluate {
             txn: Txn { success: vec![Step { key: key(), act: Act::Get }; 9], ..Txn::default() },

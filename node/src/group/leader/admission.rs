@@ -15,6 +15,7 @@ use super::{
     Leader, PendingRead, Recipient,
     large_writes::is_large,
     ownership::owned,
+    queues::{LAZY_CLEANUP, LAZY_END},
     response_to,
 };
 use crate::access::Caller;
@@ -146,15 +147,14 @@ impl Leader {
     /// cleans up.
     fn queue_end_of_txn(&mut self, machine: &Machine, id: TxnId, command: Command, reply: Replier, now: Duration) {
         let unlocks = machine.in_flight(id) == Some(id) && self.queues.txn_waiters.ending.insert(id);
-        let is_lazy = match &command {
-            Command::DecideTxn(decision) => decision.commit.is_some() && machine.is_staged(id),
-            Command::ApplyTxn(apply) => apply.success.is_some(),
-            _ => !unlocks,
+        let lazy_for = match &command {
+            Command::DecideTxn(decision) => (decision.commit.is_some() && machine.is_staged(id)).then_some(LAZY_END),
+            Command::ApplyTxn(apply) => apply.success.map(|_| LAZY_END),
+            _ => (!unlocks).then_some(LAZY_CLEANUP),
         };
-        if is_lazy {
-            self.queues.commands.push_lazy(command, Recipient::Reply(reply), now);
-        } else {
-            self.enqueue(command, Recipient::Reply(reply));
+        match lazy_for {
+            Some(time) => self.queues.commands.push_lazy(command, Recipient::Reply(reply), now + time),
+            None => self.enqueue(command, Recipient::Reply(reply)),
         }
     }
 

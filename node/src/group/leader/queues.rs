@@ -14,8 +14,10 @@ use crate::group::{
     backlog::Backlog, txn_waiters::TxnWaiters, unattached::UnattachedRequests, waiters::Waiters, watches::Watches,
 };
 
-/// The longest time for which a lazy command waits for others. It exceeds a client's pause between two transactions.
-const LAZY: Duration = Duration::from_millis(2);
+/// How long the end of a staged transaction waits for other commands. That exceeds a client's pause between two calls.
+pub(super) const LAZY_END: Duration = Duration::from_millis(2);
+/// The same for the cleanup after a transaction, which no reader or watch can notice.
+pub(super) const LAZY_CLEANUP: Duration = Duration::from_millis(10);
 
 /// The queues of one leader.
 pub(in crate::group) struct Queues {
@@ -121,9 +123,9 @@ impl Commands {
         self.lazy_until = None;
     }
 
-    /// Adds a command that no client waits for. It shares the entry of the next other command, if that comes soon.
-    pub(super) fn push_lazy(&mut self, command: Command, recipient: Recipient, now: Duration) {
-        let until = if self.queue.is_empty() { Some(now + LAZY) } else { self.lazy_until };
+    /// Adds a command that no client waits for. It shares the entry of any command that comes before `until`.
+    pub(super) fn push_lazy(&mut self, command: Command, recipient: Recipient, until: Duration) {
+        let until = if self.queue.is_empty() { Some(until) } else { self.lazy_until.map(|earlier| earlier.min(until)) };
         self.push(command, recipient);
         self.lazy_until = until;
     }

@@ -11,6 +11,7 @@ use super::{
     super::shard_calls::{ShardCall, ShardReply},
     Leader, Recipient,
     ownership::check_session,
+    queues::LAZY_CLEANUP,
 };
 use crate::{access::Caller, group::ShardRequest};
 
@@ -92,7 +93,7 @@ impl Leader {
                     (Some(_), true) => {
                         let DecisionNotice { finish, record } = notice;
                         let ack = AckTxn { id: finish.id, record, by: finish.key };
-                        self.queues.commands.push_lazy(Command::AckTxn(ack), Recipient::Nobody, now);
+                        self.queues.commands.push_lazy(Command::AckTxn(ack), Recipient::Nobody, now + LAZY_CLEANUP);
                     }
                 }
             }

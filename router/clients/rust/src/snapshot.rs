@@ -26,7 +26,7 @@ pub(crate) mod subscription;
 
 use std::time::Duration;
 
-use wardlock_protocol::ConfigView;
+use wardlock_protocol::{ConfigView, ScanDetail};
 
 use self::{
     memory::Reservation,
@@ -67,14 +67,14 @@ impl Client {
     /// # }
     /// ```
     pub async fn snapshot(&self, prefix: &str) -> Result<Snapshot, WatchError> {
-        self.raw().snapshot(prefix, true, TIMEOUT).await
+        self.raw().snapshot(prefix, ScanDetail::Values, TIMEOUT).await
     }
 }
 
 impl Raw<'_> {
-    /// Like [`Client::snapshot`], with or without the values. The timeout applies to each request to a shard.
-    pub async fn snapshot(self, prefix: &str, with_values: bool, timeout: Duration) -> Result<Snapshot, WatchError> {
-        let scope = Scope { prefix: prefix.to_owned(), with_values, timeout };
+    /// Like [`Client::snapshot`], with this much of each path. The timeout applies to each request to a shard.
+    pub async fn snapshot(self, prefix: &str, detail: ScanDetail, timeout: Duration) -> Result<Snapshot, WatchError> {
+        let scope = Scope { prefix: prefix.to_owned(), detail, timeout };
         let step = Box::pin(Reader::load(self.client, scope, None, usize::MAX)).await?;
         let values = step.rows.into_views().filter(|view| !view.deleted).collect();
         Ok(Snapshot { values, token: step.token, _memory: step.memory })
@@ -88,7 +88,7 @@ impl Raw<'_> {
         limit: usize,
         timeout: Duration,
     ) -> Result<(Vec<ConfigView>, WatchToken), Error> {
-        let scope = Scope { prefix, with_values: false, timeout };
+        let scope = Scope { prefix, detail: ScanDetail::Versions, timeout };
         match Box::pin(Reader::load(self.client, scope, after, limit)).await {
             Ok(step) => {
                 let paths = step.rows.into_views().filter(|view| !view.deleted);

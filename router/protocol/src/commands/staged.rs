@@ -133,6 +133,11 @@ impl Command {
         }
     }
 
+    /// Whether the command ends a transaction or cleans up after it, and so is no request of its own.
+    pub fn ends_txn(&self) -> bool {
+        matches!(self, Command::DecideTxn(_) | Command::ApplyTxn(_) | Command::FinishTxn(_) | Command::AckTxn(_))
+    }
+
     /// The transaction that the command carries, or its shard's part of one.
     pub fn txn(&self) -> Option<&Txn> {
         self.facts().txn

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use wardlock_client::{Snapshot, WatchError, internal::Update};
 use wardlock_link::requests::trace;
-use wardlock_protocol::ConfigView;
+use wardlock_protocol::{ConfigView, ScanDetail};
 
 use super::watch::{self, Slot, socket::LIFETIME};
 use crate::api::{
@@ -67,10 +67,13 @@ impl<B: Backend> Api<B> {
             if since.is_some() {
                 return Err(Problem::field("since", "since needs follow; to get the events since a token, use /watch"));
             }
-            let reading = self.backend().snapshot(&prefix, with_values, call.timeout.min(TIMEOUT));
-            let snapshot = within_time(reading, call).await?;
-            let without_values = if with_versions { Detail::Versions } else { Detail::Paths };
-            let detail = if with_values { Detail::Values(form) } else { without_values };
+            let (scanned, detail) = match (with_values, with_versions) {
+                (true, _) => (ScanDetail::Values, Detail::Values(form)),
+                (false, true) => (ScanDetail::Versions, Detail::Versions),
+                (false, false) => (ScanDetail::Paths, Detail::Paths),
+            };
+            let snapshot =
+                within_time(self.backend().snapshot(&prefix, scanned, call.timeout.min(TIMEOUT)), call).await?;
             let sending = Sending { snapshot, sent: 0, detail };
             return if call.on_socket { sending.answers() } else { sending.document() };
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use wardlock_client::{Client, WatchError};
-use wardlock_protocol::{ConfigView, Content, Name, Version};
+use wardlock_protocol::{ConfigView, Content, Name, ScanDetail, Version};
 
 use crate::{
     cli::{connect::TIMEOUT, view},
@@ -65,7 +65,8 @@ impl Difference {
         wanted: BTreeMap<Name, Wanted>,
         how: &Comparison<'_>,
     ) -> Result<Difference, WatchError> {
-        let stored = client.raw().snapshot(how.prefix, !wanted.is_empty(), TIMEOUT).await?.values;
+        let detail = if wanted.is_empty() { ScanDetail::Versions } else { ScanDetail::Values };
+        let stored = client.raw().snapshot(how.prefix, detail, TIMEOUT).await?.values;
         let mut stored: BTreeMap<Name, ConfigView> = stored.into_iter().map(|view| (view.path.clone(), view)).collect();
         // A snapshot hides the paths that the caller may not read, whereas a read of one fails before anything is written.
         if client.raw().shard_map().roster.has_policy {

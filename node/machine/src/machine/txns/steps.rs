@@ -106,7 +106,11 @@ impl Machine {
             Box::new(Prepared { since: self.now(), holds: self.all_hold(txn), success, failure })
         });
         let next_versions = txn.keys().map(|key| self.configs.next_version(&key.name)).collect();
-        Answer::Evaluated { next_versions, results }
+        // A path without versions may just have been deleted and forgotten.
+        let revision = self.revision();
+        let changed = |key: &Key| self.configs.versions(&key.name).next().map_or(revision, |last| last.revision);
+        let changed = txn.keys().map(changed).max().unwrap_or_default();
+        Answer::Evaluated { next_versions, results, changed, revision }
     }
 
     /// The space that the larger branch needs.

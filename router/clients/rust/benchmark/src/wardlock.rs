@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::try_join_all;
-use wardlock_client::{Client, Content, EventKind, Kind, Registration, Session, Transaction, Watch};
+use wardlock_client::{
+    Client, Content, EventKind, Kind, Registration, Session, Transaction, Watch, raw::protocol::ScanDetail,
+};
 
 use crate::{
     system::{Caller, System},
@@ -88,7 +90,9 @@ impl Caller for WardlockCaller {
             }
             // Unlike the pages of `Client::configs`, these paths are of one state, as etcd's are.
             Feature::List => {
-                workload.expect_items(client.raw().snapshot(&workload.prefix, false, WAIT).await?.values.len())?;
+                workload.expect_items(
+                    client.raw().snapshot(&workload.prefix, ScanDetail::Paths, WAIT).await?.values.len(),
+                )?;
             }
             Feature::Cache => {
                 let last = client.cache_values(&workload.prefix).await?.get(&workload.path(0, workload.count - 1));

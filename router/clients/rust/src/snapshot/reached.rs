@@ -17,7 +17,7 @@ pub(crate) struct Reached(Mutex<Option<WatchToken>>);
 
 impl Reached {
     /// The revisions in the cluster of `origin`.
-    pub(super) fn positions(&self, origin: &WatchToken) -> BTreeMap<GroupId, Revision> {
+    pub(crate) fn positions(&self, origin: &WatchToken) -> BTreeMap<GroupId, Revision> {
         let known = self.0.lock();
         known
             .as_ref()
@@ -26,7 +26,7 @@ impl Reached {
             .unwrap_or_default()
     }
 
-    pub(super) fn note(&self, seen: &WatchToken) {
+    pub(crate) fn note(&self, seen: &WatchToken) {
         match &mut *self.0.lock() {
             Some(known) if is_same_cluster(known, seen) => known.positions.extend(&seen.positions),
             other => *other = Some(seen.clone()),

@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use wardlock_placement::GroupId;
-use wardlock_protocol::{Answer, ConfigView, Kind, Pattern, Query, Revision, TxnMark, limits};
+use wardlock_protocol::{Answer, ConfigView, Kind, Pattern, Query, Revision, ScanDetail, TxnMark, limits};
 use wardlock_wire::{Op, Response};
 
 use super::{
@@ -34,7 +34,7 @@ const VALUE_READS: usize = 8;
 #[derive(Clone)]
 pub(super) struct Scope {
     pub(super) prefix: String,
-    pub(super) with_values: bool,
+    pub(super) detail: ScanDetail,
     /// The timeout of each request.
     pub(super) timeout: Duration,
 }
@@ -142,7 +142,9 @@ impl Reader {
         step.complete_at.get_or_insert(began);
         let is_inside =
             |path: &str| after.is_none_or(|after| path > after) && end.as_deref().is_none_or(|end| path <= end);
-        step.rows.retain(|row| is_inside(row.view.path.as_str()));
+        if after.is_some() || end.is_some() {
+            step.rows.retain(|row| is_inside(row.view.path.as_str()));
+        }
         Ok((step, end.is_none()))
     }
 
@@ -195,10 +197,9 @@ impl Reader {
 
     /// Reads a page of one shard.
     async fn page(&self, shard: GroupId, after: Option<String>, limit: usize, bytes: usize) -> Result<Page, Error> {
-        let (prefix, with_values, listed) =
-            (self.scope.prefix.clone(), self.scope.with_values, limit.min(limits::PAGE));
+        let (prefix, detail, listed) = (self.scope.prefix.clone(), self.scope.detail, limit.min(limits::PAGE));
         let query = match marked::has_marks(self.client.router()) {
-            true => Query::Values { prefix, after, limit: limit as u32, bytes: bytes as u32, with_values },
+            true => Query::Values { prefix, after, limit: limit as u32, bytes: bytes as u32, detail },
             false => Query::Configs { prefix, after, limit: listed as u32 },
         };
         match self.ask(shard, Op::Marked(query)).await? {
@@ -298,7 +299,7 @@ impl Reader {
     /// Reads the values that the rows lack, each by its version. Returns false if one is no longer stored.
     async fn fetch_values(&self, rows: &mut Rows, memory: &mut Reservation) -> Result<bool, WatchError> {
         let views = rows.views_mut();
-        if !self.scope.with_values {
+        if self.scope.detail != ScanDetail::Values {
             views.for_each(|view| view.value = None);
             return Ok(true);
         }

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::try_join;
-use wardlock_protocol::{ConfigView, Name, Revision};
+use wardlock_protocol::{ConfigView, Name, Revision, ScanDetail};
 
 use super::{
     TIMEOUT,
@@ -53,7 +53,8 @@ struct Joined {
 impl Subscription {
     /// Prepares the updates of a cache of this prefix: for an empty one, or for one whose last update had this token.
     pub fn new(client: &Client, prefix: String, since: Option<WatchToken>) -> Subscription {
-        let (scope, began) = (Scope { prefix, with_values: true, timeout: TIMEOUT }, client.router().clock.now());
+        let (scope, began) =
+            (Scope { prefix, detail: ScanDetail::Values, timeout: TIMEOUT }, client.router().clock.now());
         Subscription { client: client.clone(), scope, began, token: since, joined: None }
     }
 
