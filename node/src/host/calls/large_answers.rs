@@ -2,8 +2,7 @@
 //!
 //! A short request can ask for megabytes. Copying and encrypting hundreds of such answers occupies the thread that sends
 //! the heartbeats, and fills the connections that carry them, so leaders lose their shards. Large answers therefore leave
-//! through one queue, with [pauses](Load::part_of_rest) that grow when the thread is busy.
-//! Small answers overtake them.
+//! through one queue, with [pauses](Load::part_of_rest) that grow when the thread is busy. Small answers overtake them.
 //!
 //! The queue is short, because a client takes a late answer for a lost one. A read that does not fit is refused as
 //! overloaded before its answer is copied, and its client retries.
