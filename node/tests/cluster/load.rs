@@ -25,7 +25,7 @@ fn large_writes_are_paced_and_locks_pass_them() {
         });
         let (value, began, written) = (vec![7; 600_000], Instant::now(), Cell::new(0));
         // More than a shard's queue takes, so some are refused and retried.
-        let writes = join_all((0..16).map(async |n| {
+        let writes = join_all((0..20).map(async |n| {
             client.config(format!("{{one}}/{n}")).put("text/plain", &value).await.expect("the write is only delayed");
             written.set(written.get() + 1);
         }));

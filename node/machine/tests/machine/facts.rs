@@ -82,6 +82,8 @@ fn commands() -> Vec<Command> {
     };
     let spec =
         InstanceSpec { address: text(), port: u16::MAX, tags: vec![text(); 9], weight: u16::MAX, metadata: metadata() };
+    let register =
+        Register { request, key: key(), instance: name(), session, private: true, spec, health: Health::Critical };
     let member = Member { key: key(), mode: Mode::Semaphore { permits: 10_000 } };
     vec![
         Command::SetRange { first: 0, last: u64::MAX, epoch: RangeEpoch(u64::MAX), incarnation: Incarnation(1) },
@@ -114,15 +116,8 @@ fn commands() -> Vec<Command> {
             expected: Some(Version(u64::MAX)),
         }),
         Command::Proclaim { request: REQUEST, key: key(), lock_id: lock_id(), value: text() },
-        Command::Register(Register {
-            request,
-            key: key(),
-            instance: name(),
-            session,
-            private: true,
-            spec,
-            health: Health::Critical,
-        }),
+        Command::Register(register.clone()),
+        Command::StoreInstance(register),
         Command::Deregister { request, key: key(), instance: name(), session: Some(session) },
         Command::ReportHealth { request, key: key(), instance: name(), session, health: Health::Critical },
         Command::SetWebhook(webhook()),

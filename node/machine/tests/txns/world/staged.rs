@@ -10,11 +10,14 @@ use wardlock_protocol::*;
 use super::{Job, World};
 use crate::{SHARDS, shard};
 
+/// The value that each operation of a transaction has read, if it reads one.
+type Reads = Vec<Option<Vec<u8>>>;
+
 #[derive(Default)]
 pub(super) struct Staged {
     txns: BTreeMap<TxnId, Txn>,
     /// The results of those that the model has run.
-    results: BTreeMap<TxnId, (Ran, Vec<Option<Vec<u8>>>)>,
+    results: BTreeMap<TxnId, (Ran, Reads)>,
     /// The messages for which no coordinator waits.
     on_their_way: Vec<Command>,
 }
