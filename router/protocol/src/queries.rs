@@ -200,7 +200,7 @@ pub enum Query {
         limit: u32,
         /// The most bytes of the page; the machine has a bound, too.
         bytes: u32,
-        /// What the entries have.
+        /// Selects the fields that the shard returns for each path.
         detail: ScanDetail,
     },
     /// [`Query::Events`] with their transactions. The answer is [`Answer::Events`] if there are none.
@@ -303,12 +303,12 @@ pub enum Answer {
     },
 }
 
-/// What a scan of the configuration returns of each path.
+/// Selects the fields that a shard returns for each path of a scan, so that it copies only those that the caller needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScanDetail {
-    /// All but the value.
+    /// Every field except the value.
     Versions,
-    /// All.
+    /// Every field, including the value.
     Values,
     /// Neither the value nor its type, which would take much of the time of a long list.
     Paths,

@@ -75,7 +75,7 @@ impl<'a> SnapshotDoc<'a> {
     }
 }
 
-/// What a snapshot shows of each path.
+/// Selects the fields that the gateway sends for each path of a snapshot, because a client decodes fewer fields faster.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Detail {
     Paths,

@@ -1,4 +1,4 @@
-//! What the benchmark needs of a client.
+//! The interface through which the benchmark drives Wardlock's client and etcd's, so that both run the same workloads.
 
 use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};
