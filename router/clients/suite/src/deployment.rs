@@ -5,17 +5,22 @@
 //! [report] has a row for each.
 //!
 //! # Checks
-//! 1. **A planned step costs nothing.** No call and no HTTP write fails, and no lock or place in a queue is lost.
+//! 1. **A planned step costs nothing.** No call and no HTTP write fails, no lock or place in a queue is lost, and no
+//!    watch has a gap.
 //! 2. **Everything returns by itself.** After each step all routers are ready, and all calls, long locks, registrations,
 //!    caches and watches work again.
 //! 3. **The fleet is [spread].** In the end no gateway has more than 1.3 times its share of the sockets.
 //! 4. **The [monitoring] tells the truth.** No planned step pages, and each fault that costs the clients something shows
 //!    on the overview.
+//! 5. **[Deadlines](deadlines) hold through each fault.** The failed acquires of the clients and of Prometheus agree within
+//!    a tenth. No order calls its free lock busy, or outlasts its deadline by more than 100 ms. All work resumes within 2 s
+//!    of the cluster's return.
 //!
 //! A failed step does not end the run. If check 2 fails, the suite does what an operator would have to do, so that the
 //! next step begins with a working deployment.
 
 mod balancer;
+mod deadlines;
 mod monitoring;
 mod network;
 mod report;
@@ -34,11 +39,12 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use self::{
+    monitoring::SCRAPE_INTERVAL,
     report::Row,
     servers::{MAX_CONNECTION_AGE, Servers},
     spread::Spread,
     steps::Step,
-    workload::{TTL, Workload},
+    workload::Workload,
 };
 use crate::{
     client::{Client, Transport},
@@ -63,9 +69,9 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) -> Result<()> {
     let locate = |client: &Client| options.checkout.as_deref().map_or_else(|| Ok(client.clone()), |it| client.of(it));
-    let clients = clients.iter().filter(|client| client.transport == Transport::Socket);
-    let clients = clients.map(locate).collect::<Result<Vec<_>>>()?;
-    ensure!(!clients.is_empty(), "the deployment needs a client that uses the socket");
+    let clients = clients.iter().map(locate).collect::<Result<Vec<_>>>()?;
+    let uses_socket = |client: &Client| client.transport == Transport::Socket;
+    ensure!(clients.iter().any(uses_socket), "the deployment needs a client that uses the socket");
     // Go's clients cost the least.
     let idle_client = locate(&Client::select(&["go".to_owned()])?[0])?;
 
@@ -87,10 +93,13 @@ pub(crate) async fn run(binary: &Path, clients: &[Client], options: &Options) ->
     print!("\n{spread}");
     let (shown, misreported) = servers.prometheus.report(&rows).await?;
     print!("\n{shown}");
+    let (kept, missed) = deadlines::report(&rows, &servers.prometheus).await?;
+    print!("\n{kept}");
     let failed = rows.iter().filter(|row| !row.has_passed()).count();
     let verdict = format!("{failed} of {} steps failed; {}", rows.len(), spread.summary());
     ensure!(failed == 0 && spread.is_even(), "{verdict}");
     ensure!(misreported == 0, "Prometheus has paged for a planned step, or has missed a fault");
+    ensure!(missed == 0, "the clients with deadlines were misled, late or uncounted in {missed} faults");
     println!("\n{verdict}");
     Ok(())
 }
@@ -128,11 +137,14 @@ async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
     let queues = workload.form_queues().await.context("the clients cannot queue");
     let taken = step.take(servers).await.context("the step could not be completed");
     let ended = Instant::now();
-    let mut recovered = recover(servers, workload, RECOVERY_TIMEOUT).await;
+    // If this fails, so does the recovery.
+    let _ = retry(RECOVERY_TIMEOUT, || servers.ensure_serving()).await;
+    let returned = Instant::now();
+    let mut recovered = recover(servers, workload, RECOVERY_TIMEOUT.saturating_sub(ended.elapsed())).await;
     let recovery = ended.elapsed();
     if recovered.is_ok() && !step.is_planned() {
-        // An instance is still listed for a TTL after its client has given up the session.
-        sleep(TTL + AFTERMATH).await;
+        // The last failures arrive with the next scrape. By then, the instances of lost sessions have expired, too.
+        sleep(SCRAPE_INTERVAL + AFTERMATH).await;
         recovered = recover(servers, workload, RECOVERY_TIMEOUT).await;
     } else {
         sleep(AFTERMATH).await;
@@ -143,13 +155,13 @@ async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
         workload.drain(queues).await;
     }
     let problems = [queues.err(), taken.err(), recovered.err()].into_iter().flatten().collect();
-    Row { step, time: began..SystemTime::now(), tally: workload.take_tally(), recovery, problems }
+    Row { step, time: began..SystemTime::now(), tally: workload.take_tally(), returned, recovery, problems }
 }
 
 /// Waits until check 2 holds.
 async fn recover(servers: &Servers, workload: &Workload, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
-    retry(limit, || servers.ensure_routers_ready()).await?;
+    retry(limit, || servers.ensure_serving()).await?;
     workload.wait_until_whole(deadline).await
 }
 

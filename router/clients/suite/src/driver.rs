@@ -25,14 +25,15 @@
 //!
 //! | `op` | `of` | Fields | `ok` | Events |
 //! |---|---|---|---|---|
-//! | `connect` | | `addresses`, `clientId`, `ttlMs`, `inOrder?`, `stopTimeoutMs?`, `certs?`, `tokenFile?` | | |
+//! | `connect` | | `addresses?`, `clientId`, `ttlMs`, `inOrder?`, `stopTimeoutMs?`, `certs?`, `tokenFile?` | | |
 //! | `close` | client | | | |
-//! | `lock` | client | `name`, `waitMs?`, `mode?`, `permits?`, `hierarchy?`, `leaseMs?` | `token` | `lost` |
+//! | `lock` | client | `name`, `waitMs?`, `mode?`, `permits?`, `hierarchy?`, `leaseMs?`, `priority?` | `token` | `lost` |
 //! | `lockAll` | client | `names`, `waitMs?` | `tokens`, in the order of `names` | `lost` |
 //! | `campaign` | client | `name`, `candidate` | `token`, once it leads | `lost` |
-//! | `run`, `lead`, `once` | client | `name`, `runMs`, `stopMs`, `closes?`; for `once`, `atLeastMs`, `atMostMs?`, `fails?` | for `once`, `ran`, also if the job `fails` | `began`, `finished` |
+//! | `run`, `lead`, `once` | client | `name`, `runMs`, `stopMs`, `closes?`; for `run`, `nested?`, `spawned?`; for `once`, `atLeastMs`, `atMostMs?`, `fails?` | for `once`, `ran`, also if the job `fails` | `began`, `nested`, `finished` |
+//! | `order` | client | `name`, `deadlineMs`, `workMs?` | `outcome`, `tookMs` | |
 //! | `resetJob` | client | `name` | | |
-//! | `state` | guard | | `state`: `held`, `jeopardy` or `lost` | |
+//! | `state` | guard or registration | | `state`: `held`, `jeopardy` or `lost` | |
 //! | `renew` | guard of `lock` | `leaseMs` | | |
 //! | `proclaim` | guard of `campaign` | `value` | | |
 //! | `unlock` | guard or registration | | | |
@@ -45,7 +46,8 @@
 //! | `edit` | client | `path`, `value` | | |
 //! | `delete` | client | `path` | | |
 //! | `txn` | client | `path`, `version`, `value`, `guard?` | `succeeded` | |
-//! | `register` | client | `service`, `instance`, `address`, `port` | | |
+//! | `register` | client | `service`, `instance`, `address`, `port`, `health?` | | `lost` |
+//! | `setHealth` | registration | `health` | | |
 //! | `instances` | client | `service` | `instances`: their ids | |
 //! | `watch` | client | `kind`, `prefix`, `since` | | each event of the API with its `name`; `gap` |
 //! | `cache` | client | `kind`, `prefix` | once it is loaded | |
@@ -56,13 +58,19 @@
 //! - `connect` may connect at once or at the first call: the runner accepts an error from either. `certs` is a
 //!   directory. For the Rust client, `addresses` are `HOST:PORT` of QUIC, and the object `relays` maps each node's
 //!   address to the one to dial. With `inOrder`, a socket client tries its addresses in the listed order, and otherwise
-//!   in random order. The Rust client ignores it.
+//!   in random order. The Rust client ignores it. Without `addresses`, all these settings come from the environment.
+//!   The language's own error for a wrong argument is `invalid`.
 //! - `lock` and `lockAll` wait without a limit if `waitMs` is absent. With 0 they only try, and fail with `held`;
 //!   otherwise they fail with `wait-timeout`. `mode` is `exclusive`, `shared` or `semaphore`. Calls other than these
 //!   have 60 s.
 //! - `lost` comes from the client's own notification, not from polling. After `unlock` the runner ignores it.
 //! - The function of `run`, `lead` and `once` closes its client if `closes` is true, works for `runMs` or until it is
 //!   told to stop, and then takes `stopMs` to end. Its events have the Unix time in `atMs`.
+//! - With `nested`, the function first takes the lock of that name, with a function that does nothing. The event `nested`
+//!   has the `code`, which is `ok` or that of the error. With `spawned`, an independent task does that instead.
+//! - `order` is one request of a service. Under the language's usual deadline, it runs a function under the lock that
+//!   works for `workMs`. Where the deadline is not the wait, the wait is 60 % of it. `outcome` is `done` if the work has
+//!   ended, and else the code of the error, which is `unavailable` for the language's own timeout.
 //! - `state` asks the guard at that moment. A set is `lost` if one of its locks is.
 //! - `unlock` releases, resigns or deregisters. For a lost guard, both `ok` and `lock-lost` are accepted.
 //! - `cancel` uses the language's usual way: a context, a task, a future or a signal. It can arrive right after the
@@ -75,7 +83,7 @@
 //! - `audit` checks each state of a cache of values, and reads snapshots with pauses of 20 ms, until its client is closed.
 //!   It ignores failed reads. `cached` and `read` count these states, and `torn` those whose values, as integers, do not
 //!   add up to 0. `entries` are the cache's.
-//! - `register` binds the instance to a session.
+//! - `register` keeps the instance registered. `lost` says that the registration has ended for good.
 //! - `watch` starts from the watch token `since`, and responds at once. `kind` is `lock`, `election`, `config` or
 //!   `service`. An event looks like `{"id":5,"event":"put","name":"a/b","version":2,"value":"x"}`; `granted` and `ended` have
 //!   `token` instead of `version`. After `{"id":5,"event":"gap"}` the driver continues from `resume`. A watch ends with

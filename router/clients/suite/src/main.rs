@@ -14,6 +14,7 @@ mod driver;
 mod failure;
 mod features;
 mod mistakes;
+mod namespace;
 mod outcome;
 mod process;
 #[path = "../../../link/src/tls/provider.rs"]
@@ -23,6 +24,7 @@ mod proxy;
 mod run;
 mod scenario;
 mod script;
+mod settings;
 mod tick;
 mod work;
 
@@ -58,6 +60,8 @@ enum Command {
     Tick(Selected<tick::Options>),
     /// Run a fleet behind HAProxy and NAT through restarts and faults. Needs root
     Deployment(Selected<deployment::Options>),
+    /// Check that the clients and the CLI read the environment in the same way. Needs root
+    Settings(settings::Options),
     /// Compare the rate of each feature with etcd's, through each client, HTTP, the CLI and the other fronts
     Features(features::Options),
 }
@@ -97,6 +101,7 @@ async fn execute(Cli { binary, command }: Cli) -> Result<()> {
         Command::Work(it) => work::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Tick(it) => tick::run(&binary, &Client::select(&it.clients)?, &it.options).await,
         Command::Deployment(it) => deployment::run(&binary, &Client::select(&it.clients)?, &it.options).await,
+        Command::Settings(options) => settings::run(&binary, &options).await,
         Command::Features(options) => features::run(&binary, &options).await,
     }
 }

@@ -7,12 +7,13 @@
 //! | `await x`, `peek x` | Waits for the response; returns it or `pending`. |
 //! | `event x`, `events x` | Waits for the object's next event; returns their `count`. |
 //! | `http METHOD PATH …` | Calls the cluster directly. |
-//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `claim` (a job's acquire), `start`, `confirm`, `finish`, `put`, `txn`, `list` (of a service's instances), `snapshot` or `watch`. |
+//! | `proxy a hold\|delay\|fail requests\|responses KIND` | Holds messages back, delays them `by` a time, or answers with a `status` and a `code`. `KIND` is optional: `open`, `keepalive`, `close`, `acquire`, `cancel`, `release`, `claim` (a job's acquire), `start`, `confirm`, `finish`, `put`, `txn`, `list` (of a service's instances), `snapshot`, `watch` or `ready`. |
 //! | `proxy a cut`, `proxy a pass` | Holds everything back; ends all faults and delivers the held messages. |
 //! | `proxy a disconnect`, `proxy a silence` | Closes the present connections; drops all their messages from now on. Held messages are lost. |
 //! | `proxy a dismiss` | Closes the present sockets with code 1001, as a gateway does on purpose. Held messages are lost. |
+//! | `proxy a move` | Asks the client to move. The proxy closes a socket with code 1001 when the client sends `drain` on it. |
 //! | `proxy a unroute` | Answers new connections with 404, until `pass`. |
-//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections` (all so far), `open.N` (those now open to address N, from 0), `held`, `sent.KIND` and `answered.KIND`. |
+//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections` (all so far), `open.N` (those now open to address N, from 0), `held`, `sent.KIND`, `answered.KIND`, `timed` (the calls with a `timeout`) and `failed` (the acquires that the client has reported). |
 //! | `kill leader`, `kill router N`, `start router N` | Kills and starts the processes of the scenario's own cluster. |
 //! | `driver stop`, `driver continue` | Sends SIGSTOP and SIGCONT to the driver. |
 //! | `flood locks\|config prefix=P` | Causes more events than the cluster stores. |

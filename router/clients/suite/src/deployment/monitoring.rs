@@ -23,7 +23,7 @@ use crate::{
 
 const CLUSTER: &str = "production";
 /// The interval of the shipped `prometheus.yml`.
-const SCRAPE_INTERVAL: Duration = Duration::from_secs(15);
+pub(super) const SCRAPE_INTERVAL: Duration = Duration::from_secs(15);
 /// Grafana's `$__rate_interval` for the dashboards' queries, which assume a scrape each minute.
 const RATE_INTERVAL: &str = "4m";
 /// The panel of the overview whose first query shows the requests that the cluster did not serve.
@@ -96,8 +96,7 @@ impl Prometheus {
         let planned = self.observe(first.time.start..first_fault.time.start).await?;
         let mut lines = vec![(planned.pages.is_empty(), "all planned steps".to_owned(), planned)];
         for fault in faults {
-            // The last failures of a fault arrive with the next scrape.
-            let shown = self.observe(fault.time.start..fault.time.end + SCRAPE_INTERVAL).await?;
+            let shown = self.observe(fault.time.clone()).await?;
             lines.push((shown.rise > 0.0 || !fault.has_cost_the_clients(), fault.step.to_string(), shown));
         }
         let failed = lines.iter().filter(|(has_passed, ..)| !has_passed).count();
@@ -108,12 +107,16 @@ impl Prometheus {
         Ok((table(["in Prometheus", "pages", "failures on the overview", "result"], cells.collect()), failed))
     }
 
+    /// Returns the number of acquires that the servers have counted as failed or refused in a period.
+    pub(super) async fn failed_acquires(&self, time: &Range<SystemTime>) -> Result<usize> {
+        let counters = self.over(r#"wardlock_requests_total{kind="acquire", outcome=~"failed|refused"}"#, time).await?;
+        Ok(counters.iter().map(|counter| increase(&values(counter))).sum::<f64>() as usize)
+    }
+
     async fn observe(&self, time: Range<SystemTime>) -> Result<Shown> {
         let pages = alert_names(&self.over(r#"ALERTS{severity="page", alertstate="firing"}"#, &time).await?);
         let series = self.over(&overview_query(FAILURES_PANEL)?, &time).await?;
-        let points = series.first().and_then(|series| series["values"].as_array());
-        let points = points.with_context(|| format!("the panel {FAILURES_PANEL:?} is empty"))?;
-        let rates: Vec<f64> = points.iter().filter_map(|point| point[1].as_str()?.parse().ok()).collect();
+        let rates = values(series.first().with_context(|| format!("the panel {FAILURES_PANEL:?} is empty"))?);
         Ok(Shown { pages, rise: largest_rise(&rates) })
     }
 
@@ -156,6 +159,16 @@ fn alert_names(series: &[Value]) -> String {
     Vec::from_iter(names).join(", ")
 }
 
+fn values(series: &Value) -> Vec<f64> {
+    let points = series["values"].as_array().into_iter().flatten();
+    points.filter_map(|point| point[1].as_str()?.parse().ok()).collect()
+}
+
+/// Returns the growth of a counter that a restart may reset. PromQL's `increase` extrapolates, so it is not exact.
+fn increase(samples: &[f64]) -> f64 {
+    samples.array_windows().map(|[before, after]| if after < before { *after } else { after - before }).sum()
+}
+
 /// The rate of an earlier fault may still be on the panel, so only a rise counts.
 fn largest_rise(rates: &[f64]) -> f64 {
     let (mut lowest, mut rise) = (f64::INFINITY, 0.0_f64);
@@ -174,6 +187,11 @@ mod tests {
     fn the_rate_of_an_earlier_fault_is_no_rise() {
         assert_eq!(largest_rise(&[3.0, 3.0, 0.0]), 0.0);
         assert_eq!(largest_rise(&[3.0, 1.0, 2.5, 0.0]), 1.5);
+    }
+
+    #[test]
+    fn a_counter_grows_through_a_restart() {
+        assert_eq!(increase(&[5.0, 7.0, 1.0, 4.0]), 6.0);
     }
 
     #[test]

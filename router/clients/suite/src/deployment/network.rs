@@ -9,12 +9,15 @@
 //! no route to the routers, so only translated packets are answered. No namespace has a name or a link to the machine's
 //! network: each ends with its last process, however the suite exits.
 
-use std::{ffi::OsStr, fs, net::Ipv4Addr, path::PathBuf, time::Duration};
+use std::{ffi::OsStr, fs, net::Ipv4Addr, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use tokio::{process::Command, time::sleep};
 
-use crate::process::{self, Process, START_TIMEOUT, retry};
+use crate::{
+    namespace::{Namespace, ip},
+    process,
+};
 
 /// The last byte of the suite's address in both subnets.
 const SUITE: u8 = 254;
@@ -121,49 +124,4 @@ impl Host {
         command.arg(format!("--net={}", self.namespace.path().display())).arg("--").arg(program);
         command
     }
-}
-
-/// A network namespace, and the process that keeps it alive.
-struct Namespace {
-    pid: u32,
-    _keeper: Process,
-}
-
-impl Namespace {
-    async fn create() -> Result<Namespace> {
-        let allowed = process::output(process::command("unshare").args(["--net", "true"])).await;
-        allowed.context("the deployment needs root, to create network namespaces")?;
-        let keeper = Process::spawn(process::command("unshare").args(["--net", "sleep", "infinity"]))?;
-        let namespace = Namespace { pid: keeper.child.id().context("the process has no id")?, _keeper: keeper };
-        let own = fs::read_link("/proc/thread-self/ns/net")?;
-        retry(START_TIMEOUT, async || {
-            ensure!(fs::read_link(namespace.path())? != own, "`unshare` has created no namespace");
-            Ok(())
-        })
-        .await?;
-        Ok(namespace)
-    }
-
-    /// Moves the calling thread into this namespace.
-    #[cfg(target_os = "linux")]
-    fn enter(&self) -> Result<()> {
-        use std::os::fd::AsFd;
-
-        use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-
-        Ok(move_into_link_name_space(fs::File::open(self.path())?.as_fd(), Some(LinkNameSpaceType::Network))?)
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn enter(&self) -> Result<()> {
-        anyhow::bail!("network namespaces need Linux")
-    }
-
-    fn path(&self) -> PathBuf {
-        format!("/proc/{}/ns/net", self.pid).into()
-    }
-}
-
-async fn ip(mut command: Command, arguments: &str) -> Result<()> {
-    process::output(command.args(arguments.split(' '))).await.map(drop)
 }

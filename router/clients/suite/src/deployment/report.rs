@@ -8,15 +8,17 @@ use std::{
 };
 
 use anyhow::{Error, Result};
+use tokio::time::Instant;
 
 use super::steps::Step;
 
-const HEADINGS: [&str; 8] = [
+const HEADINGS: [&str; 9] = [
     "step",
     "failed calls",
     "failed HTTP writes",
     "lost locks",
     "lost places",
+    "gaps",
     "longest pause",
     "all back after",
     "result",
@@ -31,6 +33,33 @@ pub(super) struct Tally {
     pub(super) lost_places: usize,
     /// The longest time that a client has needed to acquire and release a free lock, with all its failed attempts.
     pub(super) longest_pause: Duration,
+    /// The gaps of the watches on names without events.
+    pub(super) gaps: usize,
+    /// All acquires that have failed, with or without a deadline.
+    pub(super) failed_acquires: usize,
+    /// The orders that have called their free lock busy.
+    pub(super) false_busy: usize,
+    /// The longest time by which an order has outlasted its deadline, and its client.
+    pub(super) latest_order: (Duration, String),
+    /// The last time at which a client began an order that failed, or still lacked its long lock, and that client.
+    pub(super) last_trouble: Option<(Instant, String)>,
+}
+
+impl Tally {
+    pub(super) fn count_order(&mut self, client: &str, began: Instant, outcome: &str, delay: Duration) {
+        if delay > self.latest_order.0 {
+            self.latest_order = (delay, client.to_owned());
+        }
+        if outcome != "done" {
+            self.failed_acquires += 1;
+            self.false_busy += usize::from(matches!(outcome, "wait-timeout" | "held"));
+            self.note_trouble(client, began);
+        }
+    }
+
+    pub(super) fn note_trouble(&mut self, client: &str, at: Instant) {
+        self.last_trouble = self.last_trouble.take().max(Some((at, client.to_owned())));
+    }
 }
 
 #[derive(Default)]
@@ -66,6 +95,8 @@ pub(super) struct Row {
     /// From the start of the step until the suite stops observing it.
     pub(super) time: Range<SystemTime>,
     pub(super) tally: Tally,
+    /// The time after the step at which all shards and routers served again.
+    pub(super) returned: Instant,
     /// The time from the end of the step until everything worked again, if it did.
     pub(super) recovery: Option<Duration>,
     pub(super) problems: Vec<Error>,
@@ -79,7 +110,7 @@ impl Row {
 
     /// Returns whether a shipped client has failed a call or lost something, although it retries.
     pub(super) fn has_cost_the_clients(&self) -> bool {
-        self.tally.calls.failed() + self.tally.lost_locks + self.tally.lost_places > 0
+        self.tally.calls.failed() + self.tally.lost_locks + self.tally.lost_places + self.tally.gaps > 0
     }
 
     fn cells(&self) -> [String; HEADINGS.len()] {
@@ -90,6 +121,7 @@ impl Row {
             self.tally.writes.to_string(),
             self.tally.lost_locks.to_string(),
             self.tally.lost_places.to_string(),
+            self.tally.gaps.to_string(),
             seconds(self.tally.longest_pause),
             self.recovery.map_or("never".to_owned(), seconds),
             if self.has_passed() { "passed" } else { "FAILED" }.to_owned(),
@@ -131,16 +163,18 @@ mod tests {
 
     fn row(step: Step) -> Row {
         let time = SystemTime::UNIX_EPOCH..SystemTime::UNIX_EPOCH;
-        Row { step, time, tally: Tally::default(), recovery: Some(Duration::ZERO), problems: Vec::new() }
+        let (returned, recovery) = (Instant::now(), Some(Duration::ZERO));
+        Row { step, time, tally: Tally::default(), returned, recovery, problems: Vec::new() }
     }
 
     #[test]
     fn only_a_fault_may_cost_something() {
-        let losses: [fn(&mut Tally); 4] = [
+        let losses: [fn(&mut Tally); 5] = [
             |tally| _ = tally.calls.count::<()>("go", Err(anyhow!("unavailable"))),
             |tally| _ = tally.writes.count::<()>("http", Err(anyhow!("reset"))),
             |tally| tally.lost_locks += 1,
             |tally| tally.lost_places += 1,
+            |tally| tally.gaps += 1,
         ];
         for lose in losses {
             let (mut planned, mut fault) = (row(Step::AddRouter), row(Step::BreakNat));

@@ -106,11 +106,17 @@ impl Servers {
     }
 
     /// The nodes are not asked, because a gateway whose readiness is polled delays its shutdown.
-    pub(super) async fn ensure_routers_ready(&self) -> Result<()> {
+    async fn ensure_routers_ready(&self) -> Result<()> {
         for router in &self.routers {
             api::probe(router.probes(), "/readyz").await.with_context(|| router.name.clone())?;
         }
         Ok(())
+    }
+
+    /// Succeeds if all shards and all routers serve.
+    pub(super) async fn ensure_serving(&self) -> Result<()> {
+        self.ensure_routers_ready().await?;
+        api::probe(self.api, "/api/v1/locks?limit=1").await
     }
 
     /// Waits until the other nodes can serve without this one.
@@ -145,7 +151,7 @@ pub(super) fn balancer_address() -> SocketAddr {
 }
 
 /// Returns the nodes' addresses for routers and the CLI, separated by commas.
-fn quic_addresses() -> String {
+pub(super) fn quic_addresses() -> String {
     let addresses: Vec<_> =
         (1..=NODES).map(|number| format!("{}:{QUIC_PORT}", Subnet::Nodes.address(number))).collect();
     addresses.join(",")

@@ -2,9 +2,11 @@
 //!
 //! Each language has two [workers](worker): one lists the nodes, and the other connects through the load balancer. They
 //! also wait in [queues](queue). Hundreds of [idle] clients give the spread its meaning, and a few [writers](writer)
-//! use HTTP without a client library.
+//! use HTTP without a client library. Each worker's client also takes [orders] with deadlines, and so does the Rust
+//! client, which connects to the nodes themselves.
 
 mod idle;
+mod orders;
 mod queue;
 mod worker;
 mod writer;
@@ -21,14 +23,14 @@ use futures_util::future::{join_all, try_join_all};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, timeout};
 
-use self::{idle::IdleClients, queue::Queue, worker::Worker, writer::Writer};
+use self::{idle::IdleClients, orders::Orders, queue::Queue, worker::Worker, writer::Writer};
 use super::{
     report::Tally,
-    servers::{Servers, balancer_address},
+    servers::{Servers, balancer_address, quic_addresses},
 };
 use crate::{
     api, certs,
-    client::Client,
+    client::{Client, Transport},
     driver::{Driver, Handle},
     process::{START_TIMEOUT, retry},
 };
@@ -42,6 +44,7 @@ type SharedTally = Rc<RefCell<Tally>>;
 
 pub(super) struct Workload {
     workers: Vec<Worker>,
+    orders: Vec<Orders>,
     writers: Vec<Writer>,
     idle: IdleClients,
     api: SocketAddr,
@@ -57,19 +60,30 @@ impl Workload {
             (pool.route, json!({"addresses": pool.urls, "certs": servers.certs(), "ttlMs": TTL.as_millis() as u64}))
         });
         let idle = IdleClients::connect(start_driver(idle_client)?, &pools, servers.api).await?;
-        let mut workers = Vec::new();
+        let since = api::get(servers.api, "/locks", &json!({})).await?["token"].take();
+        let (mut workers, mut orders) = (Vec::new(), Vec::new());
         for client in clients {
             let driver = Rc::new(start_driver(client)?);
+            let mut take_orders =
+                |name, client| orders.push(Orders { name, driver: driver.clone(), client, tally: tally.clone() });
+            if client.transport == Transport::Quic {
+                let mut settings = pools[0].1.clone();
+                settings["addresses"] = quic_addresses().split(',').collect();
+                take_orders(client.name.clone(), connect(&driver, &client.name, &settings).await?);
+                continue;
+            }
             for (route, settings) in &pools {
                 let name = format!("{}-{route}", client.name);
-                let worker = Worker::connect(name.clone(), driver.clone(), settings, tally.clone()).await;
-                workers.push(worker.with_context(|| format!("{name}{}", driver.stderr_report(0)))?);
+                let worker = Worker::connect(name.clone(), driver.clone(), settings, &since, tally.clone()).await;
+                let worker = worker.with_context(|| format!("{name}{}", driver.stderr_report(0)))?;
+                take_orders(name, worker.client);
+                workers.push(worker);
             }
         }
         let tls = certs::connector(&servers.certs())?;
         let writer = |keeps_alive| Writer::new(balancer_address(), tls.clone(), keeps_alive, tally.clone());
         let writers = [true, true, true, false].map(writer).into();
-        let workload = Workload { workers, writers, idle, api: servers.api, tally, last_number: Cell::new(0) };
+        let workload = Workload { workers, orders, writers, idle, api: servers.api, tally, last_number: Cell::new(0) };
         workload.register().await?;
         Ok(workload)
     }
@@ -85,7 +99,11 @@ impl Workload {
 
     /// Works until the future is dropped.
     pub(super) async fn run(&self) {
-        tokio::join!(join_all(self.workers.iter().map(Worker::run)), join_all(self.writers.iter().map(Writer::run)));
+        tokio::join!(
+            join_all(self.workers.iter().map(Worker::run)),
+            join_all(self.orders.iter().map(Orders::run)),
+            join_all(self.writers.iter().map(Writer::run))
+        );
     }
 
     /// Lines the workers up for two locks, in opposite orders: the last in a queue can lose its place unnoticed.

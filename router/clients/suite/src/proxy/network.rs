@@ -88,6 +88,10 @@ pub(crate) struct Network {
     first_calls: HashMap<&'static str, Item>,
     sent: BTreeMap<&'static str, u64>,
     answered: BTreeMap<&'static str, u64>,
+    /// The number of calls with a `timeout`.
+    timed: u64,
+    /// The number of acquires that the client has reported as failed.
+    failed: u64,
 }
 
 impl Network {
@@ -115,6 +119,7 @@ impl Network {
             let kind = self.count(id, direction, &item);
             match self.action_for(direction, |fault| fault.kind.as_ref().is_none_or(|hit| hit == kind)) {
                 _ if direction == Direction::Responses && item.json["id"] == REPEATED_ID => {}
+                None if kind == "drain" => self.dismiss_one(id),
                 None => passing.push(item),
                 action => self.apply(action, id, direction, Message::Items(vec![item])),
             }
@@ -131,7 +136,13 @@ impl Network {
         };
         let (kind, counts) = match direction {
             Direction::Requests if item.json["abandon"] == true => ("abandon", &mut self.sent),
+            Direction::Requests if item.json["drain"] == true => ("drain", &mut self.sent),
+            Direction::Requests if item.json["failed"].is_u64() => {
+                self.failed += item.json["failed"].as_u64().unwrap_or_default();
+                ("failed", &mut self.sent)
+            }
             Direction::Requests => {
+                self.timed += u64::from(!item.json["timeout"].is_null());
                 let kind = *connection.kinds.entry(call).insert_entry(kind_of(&item.json)).get();
                 self.first_calls.entry(kind).or_insert_with(|| item.clone());
                 (kind, &mut self.sent)
@@ -210,7 +221,20 @@ impl Network {
         self.connections.retain(|_, connection| connection.route == Route::Udp);
     }
 
-    /// Closes the present sockets as a gateway does when it shuts down, or when they reach their maximum age.
+    /// Asks the client to move, as a gateway does when a socket reaches its maximum age.
+    pub(crate) fn ask_to_move(&self) {
+        for id in self.connections.keys() {
+            self.deliver(*id, Direction::Responses, Message::Items(vec![json!({"id": null, "move": true}).into()]));
+        }
+    }
+
+    /// Closes a socket at once, so that the client must send its open calls again.
+    fn dismiss_one(&mut self, id: ConnectionId) {
+        self.deliver(id, Direction::Responses, Message::Bytes(GOING_AWAY.to_vec()));
+        self.close(id);
+    }
+
+    /// Closes the present sockets as a gateway does when it shuts down.
     pub(crate) fn dismiss(&mut self) {
         for id in self.connections.keys() {
             self.deliver(*id, Direction::Responses, Message::Bytes(GOING_AWAY.to_vec()));
@@ -239,8 +263,8 @@ impl Network {
                 *open.entry(address).or_default() += 1;
             }
         }
-        let held = self.held.len();
-        json!({"connections": self.opened, "open": open, "held": held, "sent": self.sent, "answered": self.answered})
+        json!({"connections": self.opened, "open": open, "held": self.held.len(), "sent": self.sent,
+            "answered": self.answered, "timed": self.timed, "failed": self.failed})
     }
 }
 
@@ -263,6 +287,7 @@ fn kind_of(call: &Value) -> &'static str {
         ("PUT", ["config", ..]) => "put",
         ("POST", ["txn"]) => "txn",
         ("GET", ["services", _]) => "list",
+        ("GET", ["readyz"]) => "ready",
         ("GET", ["watch"]) => "watch",
         ("GET", ["config", "snapshot"]) => "snapshot",
         _ => "other",

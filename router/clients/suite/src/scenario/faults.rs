@@ -17,6 +17,7 @@ pub(super) fn execute(network: &mut Network, words: &[&str], fields: &Value) -> 
         ["silence"] => network.silence(),
         ["disconnect"] => network.disconnect(),
         ["dismiss"] => network.dismiss(),
+        ["move"] => network.ask_to_move(),
         ["repeat", kind] => network.repeat(kind)?,
         ["cut"] => {
             for direction in [Direction::Requests, Direction::Responses] {

@@ -1,4 +1,4 @@
-//! A client that locks at a steady rate, holds a long lock, and registers and caches a service.
+//! A client that locks at a steady rate, holds a long lock, watches a quiet name, and registers and caches a service.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -21,8 +21,10 @@ const STUCK: Duration = Duration::from_secs(30);
 pub(super) struct Worker {
     pub(super) name: String,
     driver: Rc<Driver>,
-    client: Handle,
+    pub(super) client: Handle,
     cache: Handle,
+    /// A watch on locks that nobody takes, so that its only events are gaps.
+    watch: Handle,
     tally: SharedTally,
     /// The time since which the steady work has been trying to acquire and release a lock.
     trying_since: Cell<Option<Instant>>,
@@ -36,12 +38,15 @@ impl Worker {
         name: String,
         driver: Rc<Driver>,
         settings: &Value,
+        since: &Value,
         tally: SharedTally,
     ) -> Result<Worker> {
         let client = connect(&driver, &name, settings).await?;
         let cache = create(&driver, "cache", Some(client), json!({"kind": "service", "prefix": SERVICE})).await?;
+        let quiet = json!({"kind": "lock", "prefix": "quiet/", "since": since});
+        let watch = create(&driver, "watch", Some(client), quiet).await?;
         let (trying_since, last_success, long_lock) = Default::default();
-        Ok(Worker { name, driver, client, cache, tally, trying_since, last_success, long_lock })
+        Ok(Worker { name, driver, client, cache, watch, tally, trying_since, last_success, long_lock })
     }
 
     pub(super) async fn register(&self) -> Result<()> {
@@ -50,7 +55,15 @@ impl Worker {
     }
 
     pub(super) async fn run(&self) {
-        tokio::join!(self.lock_steadily(), self.hold_long_lock());
+        tokio::join!(self.lock_steadily(), self.hold_long_lock(), self.count_gaps());
+    }
+
+    async fn count_gaps(&self) {
+        let mut seen = 0;
+        while self.driver.event(self.watch, seen).await.is_ok() {
+            seen += 1;
+            self.tally.borrow_mut().gaps += 1;
+        }
     }
 
     async fn lock_steadily(&self) {
@@ -79,15 +92,18 @@ impl Worker {
         }
     }
 
-    /// Holds a lock for as long as possible. After a loss it takes another, so that the next step has one to lose.
+    /// Holds a lock for as long as possible. After a loss it takes the same one again, as the owner of a partition would.
     async fn hold_long_lock(&self) {
-        for number in 0..u64::MAX {
-            let guard = self.request(&format!("long/{}/{number}", self.name), Some(WAIT));
-            if self.grant(guard).await.is_some() {
+        loop {
+            let guard = self.request(&format!("long/{}", self.name), Some(WAIT));
+            let grant = self.grant(guard).await;
+            self.tally.borrow_mut().note_trouble(&self.name, Instant::now());
+            if grant.is_some() {
                 self.long_lock.set(Some(guard));
                 // The only event is `lost`, and a driver that has died has lost its locks too.
                 let _ = self.driver.event(guard, 0).await;
                 self.long_lock.set(None);
+                self.driver.send("unlock", Some(guard), json!({}));
                 self.tally.borrow_mut().lost_locks += 1;
             }
             sleep(INTERVAL).await;
@@ -109,6 +125,7 @@ impl Worker {
         if self.driver.try_response(guard).is_none() {
             self.driver.send("cancel", Some(guard), json!({}));
         }
+        self.tally.borrow_mut().failed_acquires += usize::from(grant.is_none());
         grant?["token"].as_u64()
     }
 
