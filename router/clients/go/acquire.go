@@ -8,9 +8,6 @@ import (
 	"unicode/utf8"
 )
 
-// maxWait is the longest wait that the cluster takes in one request.
-const maxWait = 30 * 24 * time.Hour
-
 // errTooOld says that the cluster has forgotten a request, because its session has made so many later ones.
 const errTooOld Code = "request-too-old"
 
@@ -24,6 +21,10 @@ type acquisition struct {
 
 	session          *Session
 	lease, lockDelay time.Duration
+
+	holder    *guard    // the guard under which the caller works, if there is one
+	deadline  time.Time // the caller's, if it has one
+	isCounted bool      // a gateway knows that the acquire has failed, if it has, or it was only queued behind others
 }
 
 // granted is the response to an acquisition, a renewal or a conversion.
@@ -70,45 +71,83 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 		}
 	}
 	began := time.Now()
-	defer func() {
-		c.observer.emitFor(ctx, ClientEvent{Type: EventWaited, Name: a.keys[0].name, Duration: time.Since(began), Acquired: err == nil})
-	}()
-	if _, hasDeadline := ctx.Deadline(); !a.waits && !hasDeadline {
+	a.holder = holderOf(ctx)
+	a.deadline, _ = ctx.Deadline()
+	if a.waits && a.holder != nil {
+		err = a.checkNesting(c)
+	}
+	if err == nil {
+		err = a.obtain(ctx, g, p, began)
+	}
+	took, code := time.Since(began), codeOf(err)
+	if !a.isCounted && (code == ErrUnavailable || code == ErrCancelled && took >= slowCall) {
+		c.link.countUnseenFailure()
+	}
+	c.observer.emitFor(ctx, ClientEvent{Type: EventWaited, Name: a.keys[0].name, Duration: took, Acquired: err == nil})
+	return err
+}
+
+// obtain makes requests until one is granted, or until no further one can help.
+func (a *acquisition) obtain(ctx context.Context, g *guard, p *pool, began time.Time) error {
+	if !a.waits && a.deadline.IsZero() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, giveUpAfter)
 		defer cancel()
 	}
+	var verdict *Error // the cluster's latest ErrWaitTimeout
 	for {
-		claim, err := p.claim(ctx, a.keys, a.root(), a.waits)
-		if err != nil {
-			return err
-		}
-		if r := claim.names[0].refusal.Load(); r != nil && !a.waits && r.sent.After(began) && reflect.DeepEqual(r.body, &a.body) {
-			claim.free()
-			refused := r.err
-			return &refused
-		}
-		s, err := claim.session(ctx)
-		if err != nil {
-			claim.free()
-			if a.waits && ctx.Err() != nil && c.link.isConnected() {
-				return waitEnded(ctx, a.keys)
-			}
-			return err
-		}
-		response, sent, err := a.send(ctx, s, claim)
-		if err == nil {
-			return a.hold(ctx, g, s, claim, response, sent)
-		}
+		err := a.try(ctx, g, p, began)
 		// The caller holds nothing yet, so a wait can go on in another session, or in another request.
-		isLost := codeOf(err) == ErrLost && a.session == nil
-		isLongWait := codeOf(err) == ErrWaitTimeout && waitOf(ctx) == maxWait
+		switch code := codeOf(err); {
+		case g.session != nil: // the request was granted
+			return err
+		case code == ErrWaitTimeout && ctx.Err() == nil && !isEnding(ctx):
+			verdict = err.(*Error)
+		case code == ErrWaitTimeout:
+			return timedOut(ctx, p.client.ctx, err.(*Error))
+		// The request for the rest of the time has no answer yet, but the lock was busy a moment ago.
+		case code == ErrUnavailable && verdict != nil && isEnding(ctx):
+			return timedOut(ctx, p.client.ctx, verdict)
+		case code == ErrLost && a.session == nil, code == errTooOld:
 		// The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
-		isDropped := codeOf(err) == ErrCancelled && ctx.Err() == nil
-		if !isLost && !isLongWait && !isDropped && codeOf(err) != errTooOld {
+		case code == ErrCancelled && ctx.Err() == nil:
+		default:
 			return err
 		}
 	}
+}
+
+// try makes one request.
+func (a *acquisition) try(ctx context.Context, g *guard, p *pool, began time.Time) error {
+	claim, err := p.claim(ctx, a)
+	if err != nil {
+		return err
+	}
+	if r := claim.names[0].refusal.Load(); r != nil && !a.waits && r.sent.After(began) && reflect.DeepEqual(r.body, &a.body) {
+		claim.free()
+		refused := r.err
+		return &refused
+	}
+	s, err := claim.session(ctx)
+	if err != nil {
+		claim.setStalled(codeOf(err) == ErrUnavailable)
+		claim.free()
+		return a.explain(ctx, claim, err)
+	}
+	response, sent, err := a.send(ctx, s, claim)
+	if err != nil {
+		return a.explain(ctx, claim, err)
+	}
+	return a.hold(ctx, g, s, claim, response, sent)
+}
+
+// explain calls a lock busy without the cluster's answer if this client holds it.
+func (a *acquisition) explain(ctx context.Context, claim *claim, err error) error {
+	isExclusive := len(a.keys) == 1 && a.holdOf(0).mode == Exclusive
+	if a.waits && isExclusive && codeOf(err) == ErrUnavailable && ctx.Err() != nil && claim.names[0].holders.Load() > 0 {
+		return waitEnded(ctx, a.keys)
+	}
+	return err
 }
 
 // send makes the request in one session. If it fails, it cancels the request (rule 6) and frees the claim.
@@ -116,8 +155,8 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 	body := a.body
 	body.SessionID, body.sequence = s.id, s.begin()
 	r := post(a.path, &body)
-	if a.waits {
-		body.Wait, r.class = seconds(waitOf(ctx)), classWait
+	if r.isAcquire = true; a.waits {
+		r.wait, r.class = &body.Wait, classWait
 	}
 	var response granted
 	err := s.do(ctx, s.ctx, r, &response)
@@ -126,6 +165,12 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 			err = newError(ErrWaitTimeout, nil, "%s still has another leader", describe(a.keys))
 		}
 	}
+	// The request is cancelled below, so the caller need not care whether it was granted.
+	if codeOf(err) == ErrOutcomeUnknown && ctx.Err() != nil {
+		err = interrupted(ctx, nil)
+	}
+	a.isCounted = r.isCounted
+	claim.setStalled(codeOf(err) == ErrUnavailable)
 	if err == nil {
 		s.finish(body.sequence)
 		return response, r.firstSent, nil
@@ -142,10 +187,7 @@ func (a *acquisition) send(ctx context.Context, s *Session, claim *claim) (grant
 		s.finish(body.sequence)
 		claim.free()
 	}
-	if a.waits && r.pending && codeOf(err) == ErrUnavailable {
-		return response, r.firstSent, waitEnded(ctx, a.keys) // it has not left the process
-	}
-	return response, r.firstSent, explainWait(ctx, a.waits && r.pending, a.keys, err)
+	return response, r.firstSent, err
 }
 
 // isRefusal reports whether the code proves that an acquisition neither waits nor has been granted.
@@ -157,13 +199,13 @@ func isRefusal(code Code) bool {
 func (s *Session) withdraw(path string, body callBody, result any) {
 	defer s.finish(body.sequence)
 	body.Cancel = true
-	if err := s.settle(context.Background(), post(path, &body), result); err != nil && s.life.Err() == nil {
+	if err := s.settle(context.Background(), classCancel, post(path, &body), result); err != nil && s.life.Err() == nil {
 		s.client.observer.warn("cannot cancel a request", "path", path, "error", err)
 	}
 }
 
 func (a *acquisition) hold(ctx context.Context, g *guard, s *Session, claim *claim, response granted, sent time.Time) error {
-	g.lockDelay = a.lockDelay
+	g.origin, g.lockDelay = a, a.lockDelay
 	for _, k := range a.keys {
 		held := response.grant
 		for _, member := range response.Locks {
@@ -202,36 +244,11 @@ func (g *guard) releaseGrants(ctx context.Context, path string, isSet bool) erro
 	}
 	for {
 		body.sequence = g.session.begin()
-		err := g.session.settle(ctx, post(path, &body), nil)
+		err := g.session.settle(ctx, classCleanup, post(path, &body), nil)
 		g.session.finish(body.sequence)
 		// A release that the cluster no longer recognizes may not have been applied, and a second one does no harm.
 		if codeOf(err) != errTooOld {
 			return err
 		}
 	}
-}
-
-// waitOf returns the time for which a request with this context waits in the cluster's queue.
-func waitOf(ctx context.Context) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return max(time.Millisecond, min(time.Until(deadline), maxWait))
-	}
-	return maxWait
-}
-
-// explainWait gives a wait the same error, whether the context or the cluster was the first to end it.
-func explainWait(ctx context.Context, wasQueued bool, keys []key, err error) error {
-	if e, ok := err.(*Error); ok && e.Code == ErrWaitTimeout {
-		e.cause = context.DeadlineExceeded
-	} else if ok && e.Code == ErrOutcomeUnknown && (wasQueued || ctx.Err() == context.Canceled) {
-		return waitEnded(ctx, keys)
-	}
-	return err
-}
-
-func waitEnded(ctx context.Context, keys []key) error {
-	if ctx.Err() == context.Canceled {
-		return newError(ErrCancelled, withReason(ctx, nil), "stopped waiting for %s", describe(keys))
-	}
-	return newError(ErrWaitTimeout, withReason(ctx, nil), "timed out waiting for %s", describe(keys))
 }

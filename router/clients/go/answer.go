@@ -16,6 +16,7 @@ type answer struct {
 	Status       int             `json:"status"`
 	Body         json.RawMessage `json:"body"`
 	More         bool            `json:"more"`
+	Move         bool            `json:"move"` // the gateway asks the client to move, and answers no call
 	RetryAfterMs int64           `json:"retryAfterMs"`
 	Attached     uint32          `json:"attached"`
 

@@ -43,8 +43,8 @@ type Dialer struct {
 	// Token takes the place of TokenFile. It is called for each new connection, and may be called concurrently.
 	Token func(context.Context) (string, error)
 
-	// Logger receives warnings, such as broken connections, lost sessions, and instances that are registered again. By
-	// default nothing is logged.
+	// Logger receives warnings, such as broken connections, lost sessions, and instances that are registered again. The
+	// default is [slog.Default]. To log nothing, use [slog.DiscardHandler].
 	Logger *slog.Logger
 	// OnEvent receives what happens in the client, in order, for metrics and traces. It may use the client.
 	//
@@ -86,8 +86,8 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	d.ClientID = cmp.Or(d.ClientID, fmt.Sprintf("%s:%d", host, os.Getpid()))
 	d.TTL = cmp.Or(d.TTL, 10*time.Second)
 	d.StopTimeout = cmp.Or(d.StopTimeout, 10*time.Second)
-	d.Certs = cmp.Or(d.Certs, os.Getenv("WARDLOCK_CERTS"))
-	d.TokenFile = cmp.Or(d.TokenFile, os.Getenv("WARDLOCK_TOKEN_FILE"))
+	d.Certs = cmp.Or(d.Certs, variable("WARDLOCK_CERTS"))
+	d.TokenFile = cmp.Or(d.TokenFile, variable("WARDLOCK_TOKEN_FILE"))
 	if err := checkTTL(d.TTL); err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (d Dialer) Dial(ctx context.Context, addresses ...string) (*Client, error) 
 	c := &Client{settings: d, observer: observer, link: link, sessions: map[*Session]struct{}{}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.pool, c.starts = newPool(c), make(semaphore, maxStarts)
-	c.instances.ids = map[string]*instanceID{}
+	c.instances.ids, c.instances.tokens = map[string]*instanceID{}, map[string]*future[string]{}
 	c.close = sync.OnceValue(c.shutDown)
 	if err := c.get(ctx, "/livez", nil); err != nil {
 		c.Close()

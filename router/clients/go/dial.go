@@ -1,18 +1,13 @@
 package wardlock
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"net/url"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -79,8 +74,8 @@ func race[T any](ctx context.Context, targets []T, stagger time.Duration, dial f
 // dial opens a WebSocket with freshly read credentials, to any IP address of the gateway. An error with
 // [ErrUnavailable] is worth a retry.
 func (l *link) dial(ctx context.Context, g *gateway, failed failures) (connection, *Error) {
-	// The name tells the gateway that the client sends its calls again, so the gateway may ask it to reconnect.
-	header := http.Header{"User-Agent": {"wardlock-go"}}
+	// The name tells the gateway that the client sends its calls again after a planned close.
+	header := http.Header{"User-Agent": {"wardlock-go"}, "Wardlock-Features": {"move"}}
 	if token, err := l.settings.token(ctx); err != nil {
 		return connection{}, newError(ErrUnauthenticated, err, "cannot read the token")
 	} else if token != "" {
@@ -97,7 +92,7 @@ func (l *link) dial(ctx context.Context, g *gateway, failed failures) (connectio
 		conn, err := handshake(ctx, g.address, header, &http.Transport{TLSClientConfig: config, Proxy: environmentProxy})
 		return connection{conn, endpoint{gateway: g}}, err
 	}
-	ips, err := lookupHost(net.DefaultResolver, ctx, cmp.Or(g.url.Hostname(), "localhost"))
+	ips, err := lookupHost(net.DefaultResolver, ctx, g.url.Hostname())
 	if len(ips) == 0 {
 		return connection{}, newError(ErrUnavailable, err, "cannot connect to %s", g.address)
 	} else if len(ips) > 1 {
@@ -173,51 +168,4 @@ func isTLS(err error) bool {
 	)
 	return errors.As(err, &untrusted) || errors.As(err, &notTLS) || errors.Is(err, http.ErrSchemeMismatch) ||
 		errors.As(err, &alert) && alert.Op == "remote error"
-}
-
-func (d Dialer) token(ctx context.Context) (string, error) {
-	if d.Token != nil {
-		return d.Token(ctx)
-	}
-	if d.TokenFile == "" {
-		return "", nil
-	}
-	text, err := os.ReadFile(d.TokenFile)
-	if err != nil {
-		return "", err
-	}
-	words := strings.Fields(strings.TrimPrefix(string(text), "\uFEFF"))
-	if len(words) != 1 {
-		return "", errors.New(d.TokenFile + " must contain one token and nothing else")
-	}
-	return words[0], nil
-}
-
-func (d Dialer) tlsConfig() (*tls.Config, error) {
-	if d.TLS != nil {
-		config := d.TLS.Clone()
-		config.NextProtos = nil // a WebSocket needs HTTP/1.1
-		return config, nil
-	}
-	config := new(tls.Config)
-	if d.Certs == "" {
-		return config, nil
-	}
-	ca, err := os.ReadFile(filepath.Join(d.Certs, "ca.pem"))
-	if err != nil {
-		return nil, err
-	}
-	config.RootCAs = x509.NewCertPool()
-	if !config.RootCAs.AppendCertsFromPEM(ca) {
-		return nil, errors.New("ca.pem contains no certificate")
-	}
-	certFile := filepath.Join(d.Certs, "client.pem")
-	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
-		return config, nil
-	}
-	cert, err := tls.LoadX509KeyPair(certFile, filepath.Join(d.Certs, "client.key"))
-	// With Certificates, crypto/tls would hold back a certificate from another CA, and the gateway would report
-	// that there is none.
-	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
-	return config, err
 }

@@ -7,16 +7,16 @@
 // # Guards
 //
 // A [Lock], [LockSet], [Leadership] or [Registration] is a guard: it stands for something that the cluster takes away
-// if the process stops responding. The context that you pass to acquire a guard limits only the wait. The guard has a
-// context of its own, which is cancelled when the guard is lost, so do the guarded work under that one. No
-// notification can stop a write that is already on its way, so also send the fencing token with each write.
+// if the process stops responding. The context that you pass to acquire a guard does not limit how long you hold it.
+// The guard has a context of its own, which is cancelled when the guard is lost, so do the guarded work under that one.
+// No notification can stop a write that is already on its way, so also send the fencing token with each write.
 //
 // A lost lock is never acquired again for you. A [Registration] excludes nobody, so it comes back after an outage.
 //
 // [Client.Do] runs a function under a lock, and [Client.Lead] runs one whenever the process leads an election.
 //
 // A guard belongs to no goroutine, and locks are not reentrant: two goroutines of one process exclude each other as
-// two processes do.
+// two processes do. A call that asks for a lock with the context of that very lock fails with [ErrAlreadyHeld].
 //
 // # Errors
 //

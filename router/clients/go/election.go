@@ -47,7 +47,7 @@ func (l *Leadership) Proclaim(ctx context.Context, id string) error {
 }
 
 // Resign ends the leadership, as [Lock.Unlock] releases a lock.
-func (l *Leadership) Resign() error { return l.release(context.Background()) }
+func (l *Leadership) Resign() error { return l.releaseInTime() }
 
 // A Leader is the winner of an election.
 type Leader struct {

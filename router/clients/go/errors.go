@@ -13,7 +13,8 @@ type Code string
 // The codes that programs most often handle.
 const (
 	ErrHeld            Code = "held"             // another guard has the lock, and the call did not wait
-	ErrWaitTimeout     Code = "wait-timeout"     // the context's deadline passed during the wait for a lock
+	ErrWaitTimeout     Code = "wait-timeout"     // the lock was still busy at the context's deadline
+	ErrAlreadyHeld     Code = "already-held"     // the caller would wait for a lock under which it works itself
 	ErrDeadlock        Code = "deadlock"         // the wait of a serial session was part of a cycle
 	ErrLost            Code = "lock-lost"        // the guard is lost: stop the work
 	ErrReleased        Code = "released"         // the guard was released by its owner
@@ -23,7 +24,7 @@ const (
 	ErrCompacted       Code = "compacted"        // a watch has a gap, because its events are no longer stored
 	ErrRestored        Code = "restored"         // a watch has a gap, because the cluster was restored from a backup
 	ErrCancelled       Code = "cancelled"        // the context was cancelled
-	ErrUnavailable     Code = "unavailable"      // the call was not served in time, and changed nothing
+	ErrUnavailable     Code = "unavailable"      // an outage or overload kept the call from being served; it changed nothing
 	ErrOutcomeUnknown  Code = "outcome-unknown"  // the change was sent, and may have been applied
 	ErrTLS             Code = "tls"              // the client or the gateway rejects the other's certificate
 	ErrNoSocket        Code = "no-socket"        // the address is not a gateway, or a proxy blocks WebSockets

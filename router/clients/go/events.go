@@ -1,6 +1,7 @@
 package wardlock
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -58,9 +59,7 @@ func (o *observer) emitFor(ctx context.Context, event ClientEvent) {
 }
 
 func (o *observer) warn(message string, args ...any) {
-	if o.logger != nil {
-		o.lines.add(func() { o.logger.Warn("wardlock: "+message, args...) })
-	}
+	o.lines.add(func() { cmp.Or(o.logger, slog.Default()).Warn("wardlock: "+message, args...) })
 }
 
 const maxQueuedCallbacks = 4096

@@ -46,9 +46,9 @@ func TestCallsEndWhileTheGatewayIsSilent(t *testing.T) {
 	network.HoldResponses.Store(true)
 	result := make(chan error, 1)
 	go func() { result <- errorOf(client.Lock(within(t, time.Second), t.Name()+"/wait")) }()
-	is(t, receive(t, result), context.DeadlineExceeded)
+	is(t, receive(t, result), wardlock.ErrUnavailable, context.DeadlineExceeded)
 	go func() { result <- errorOf(client.TryLock(ctx, t.Name()+"/try")) }()
-	is(t, receive(t, result), context.DeadlineExceeded)
+	is(t, receive(t, result), wardlock.ErrUnavailable, context.DeadlineExceeded)
 	network.HoldResponses.Store(false)
 	awaitNoLocks(t)
 }

@@ -68,6 +68,8 @@ func gatewayWithAbandons(t *testing.T, abandoned func(id uint64), script func(ca
 				if c.Abandon {
 					abandoned(c.ID)
 					continue
+				} else if c.Path == "" { // a report of failures gets no answer
+					continue
 				}
 				status, body := 200, "{}"
 				c.userAgent, c.conn = r.UserAgent(), conn

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -31,21 +32,24 @@ func (s State) String() string {
 type guard struct {
 	session   *Session
 	claim     *claim
+	origin    *acquisition // nil for a registration
 	lockDelay time.Duration
 	acquired  time.Time
 	giveBack  func(context.Context) error // releases the grants in the cluster
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
-	changing  chan struct{} // a mutex that orders the calls that change the grants, the release among them
-	onChange  func()        // set by a registration, which outlasts the guard and reports its own end
+	changing  chan struct{}                    // a mutex that orders the calls that change the grants, the release among them
+	reported  atomic.Pointer[future[struct{}]] // if set, the release waits for it
+	onChange  func()                           // set by a registration, which outlasts the guard and reports its own end
 
 	// The session's mutex guards these fields.
-	grants     []grant // one for each key of the claim
-	leaseEnd   time.Time
-	leaseTimer *time.Timer
-	converting bool
-	seen       bool // a keep-alive has been sent since the grant
-	changed    chan struct{}
+	grants      []grant // one for each key of the claim
+	leaseEnd    time.Time
+	leaseTimer  *time.Timer
+	converting  bool
+	convertedTo Mode
+	seen        bool // a keep-alive has been sent since the grant
+	changed     chan struct{}
 }
 
 type grant struct {
@@ -60,6 +64,7 @@ func (g *guard) adopt(ctx context.Context, s *Session, c *claim, leaseEnd time.T
 	g.ctx, g.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	g.acquired = time.Now()
 	c.granted()
+	c.countHolder(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.checkLocked()
@@ -76,7 +81,9 @@ func (g *guard) adopt(ctx context.Context, s *Session, c *claim, leaseEnd time.T
 
 // Context returns a context that is cancelled when the guard is lost or released. [context.Cause] then returns the
 // same as Err. It has the values of the context with which the guard was acquired, but does not end with that one.
-func (g *guard) Context() context.Context { return checkedContext{g.ctx, g.check} }
+func (g *guard) Context() context.Context {
+	return &checkedContext{Context: g.ctx, check: g.check, guard: g}
+}
 
 // Err returns nil while the guard is held, and afterwards an error with [ErrLost] or [ErrReleased].
 func (g *guard) Err() error {
@@ -188,6 +195,7 @@ var errReleased = newError(ErrReleased, nil, "the guard is released")
 // endLocked ends the guard for its owner. That comes before its end in the cluster (rule 6).
 func (g *guard) endLocked(cause error) {
 	g.cancel(cause)
+	g.claim.countHolder(-1)
 	g.notifyLocked()
 	g.setLeaseLocked(time.Time{})
 	delete(g.session.guards, g)
@@ -195,6 +203,13 @@ func (g *guard) endLocked(cause error) {
 
 // finish ends the guard in the cluster, and frees its claim. If ctx ends first, that goes on in the background.
 func (g *guard) finish(ctx context.Context) error {
+	if report := g.reported.Load(); report != nil {
+		select {
+		case <-report.done:
+		case <-ctx.Done():
+			return g.finishLater()
+		}
+	}
 	select {
 	case g.changing <- struct{}{}:
 		err := g.giveBack(ctx)
@@ -205,12 +220,33 @@ func (g *guard) finish(ctx context.Context) error {
 		}
 	case <-ctx.Done():
 	}
+	return g.finishLater()
+}
+
+func (g *guard) finishLater() error {
 	go g.finish(context.Background())
 	return newError(ErrOutcomeUnknown, nil, "the release of %s goes on in the background", describe(g.claim.keys))
 }
 
 // releaseWait is the time for which a caller waits for the answer to a release, unless the session is lost before.
 const releaseWait = 30 * time.Second
+
+// staleDeadline is the age from which the deadline of an acquire was evidently meant for its wait only.
+const staleDeadline = time.Second
+
+// releaseInTime releases the guard for a caller without a context, which keeps to the deadline of its acquire.
+func (g *guard) releaseInTime() error {
+	deadline := g.origin.deadline
+	if deadline.IsZero() || time.Since(deadline) > staleDeadline || time.Until(deadline) > releaseWait {
+		return g.release(context.Background())
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), 0)+grace)
+	defer cancel()
+	if err := g.release(ctx); codeOf(err) != ErrOutcomeUnknown {
+		return err
+	}
+	return nil
+}
 
 func (g *guard) release(ctx context.Context) error {
 	g.session.mu.Lock()
@@ -334,9 +370,17 @@ func describe(keys []key) string {
 // thus finds the loss, even if no timer has fired yet.
 type checkedContext struct {
 	context.Context
-	check func()
+	check  func()
+	guard  *guard // set if the context ends with a lock or a leadership
+	isWork bool   // the context is that of a function under the guard
 }
 
-func (c checkedContext) Done() <-chan struct{} { c.check(); return c.Context.Done() }
-func (c checkedContext) Err() error            { c.check(); return c.Context.Err() }
-func (c checkedContext) Value(key any) any     { c.check(); return c.Context.Value(key) }
+func (c *checkedContext) Done() <-chan struct{} { c.check(); return c.Context.Done() }
+func (c *checkedContext) Err() error            { c.check(); return c.Context.Err() }
+
+func (c *checkedContext) Value(key any) any {
+	if c.check(); key == (holderKey{}) && c.guard != nil {
+		return c
+	}
+	return c.Context.Value(key)
+}

@@ -19,8 +19,9 @@ type instanceID struct {
 
 // instanceIDs has the ids that a client's registrations use, by path.
 type instanceIDs struct {
-	mu  sync.Mutex
-	ids map[string]*instanceID
+	mu     sync.Mutex
+	ids    map[string]*instanceID
+	tokens map[string]*future[string] // the recent watch tokens, by service
 }
 
 // use returns the state of an id, which the caller must pass to leave.

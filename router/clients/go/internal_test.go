@@ -44,7 +44,7 @@ func TestEveryQuestionReadsTheClock(t *testing.T) {
 		s := &Session{client: c, ttl: time.Hour, deadline: time.Now().Add(time.Hour), guards: map[*guard]struct{}{}}
 		s.life, s.end = context.WithCancelCause(t.Context())
 		s.ctx, s.cancel = context.WithCancelCause(s.life)
-		claim, _ := newPool(c).claim(t.Context(), []key{{KindLock, "a"}}, "", false)
+		claim, _ := newPool(c).claim(t.Context(), &acquisition{keys: []key{{KindLock, "a"}}})
 		g := &guard{giveBack: func(context.Context) error { return nil }}
 		g.adopt(t.Context(), s, claim, time.Time{})
 		ctx, changed := g.Context(), g.Changed()
@@ -79,7 +79,7 @@ func TestAReleaseThatTakesTooLongKeepsItsNameUntilItIsAnswered(t *testing.T) {
 				return newError(ErrOutcomeUnknown, nil, "no answer")
 			}
 		}}
-		g.claim, _ = pool.claim(t.Context(), keys, "", false)
+		g.claim, _ = pool.claim(t.Context(), &acquisition{keys: keys})
 		if behindAChange {
 			g.changing <- struct{}{}
 		}
@@ -88,14 +88,14 @@ func TestAReleaseThatTakesTooLongKeepsItsNameUntilItIsAnswered(t *testing.T) {
 		if err := g.finish(ctx); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatalf("finish: %v", err)
 		}
-		if _, err := pool.claim(t.Context(), keys, "", false); !errors.Is(err, ErrHeld) {
+		if _, err := pool.claim(t.Context(), &acquisition{keys: keys}); !errors.Is(err, ErrHeld) {
 			t.Fatalf("a claim before the answer: %v", err)
 		}
 		if behindAChange {
 			<-g.changing
 		}
 		<-answered
-		if _, err := pool.claim(t.Context(), keys, "", true); err != nil {
+		if _, err := pool.claim(t.Context(), &acquisition{keys: keys, waits: true}); err != nil {
 			t.Fatalf("a claim after the answer: %v", err)
 		}
 	}

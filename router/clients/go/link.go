@@ -1,13 +1,10 @@
 package wardlock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
 	"net/url"
-	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +23,8 @@ type link struct {
 	cancel    context.CancelCauseFunc
 	lines     [maxLines]line
 	retries   retryBudget
+
+	unseenFailures atomic.Int64 // the failed acquires that no gateway has heard of yet
 }
 
 type gateway struct {
@@ -33,29 +32,22 @@ type gateway struct {
 	url     *url.URL
 }
 
-// A line keeps at most one socket open, from its first call on.
+// A line uses one socket at a time, from its first call on.
 type line struct {
 	waits semaphore
 
 	mu      sync.Mutex
 	current *future[*socket]
+	spare   *socket // takes the place of the current one when that ends
 	failed  failures
 }
 
 func newLink(settings Dialer, observer *observer, addresses []string) (*link, error) {
-	if len(addresses) == 0 {
-		list := cmp.Or(strings.Trim(os.Getenv("WARDLOCK_SERVER"), ", \r\n"), "http://127.0.0.1:7400")
-		addresses = strings.Split(list, ",")
+	gateways, err := parseGateways(addresses)
+	if err != nil {
+		return nil, err
 	}
-	l := &link{settings: settings, observer: observer}
-	for _, address := range addresses {
-		address = strings.TrimRight(strings.TrimSpace(address), "/")
-		u, err := url.Parse(address)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" {
-			return nil, newError(ErrInvalid, nil, "the address %q is not a URL such as https://wl1:7400", address)
-		}
-		l.gateways = append(l.gateways, &gateway{address: address, url: u})
-	}
+	l := &link{settings: settings, observer: observer, gateways: gateways}
 	l.hasChoice.Store(len(l.gateways) > 1)
 	for i := range l.lines {
 		l.lines[i].waits = make(semaphore, maxWaitsInFlight)
@@ -92,20 +84,47 @@ func (l *link) socket(line *line) *future[*socket] {
 			pause = backoff() - time.Since(last.value.opened)
 			line.failed = line.failed.after(last.value)
 		}
-		failed := line.failed
-		line.current = start(func() (*socket, error) {
-			time.Sleep(pause)
-			return l.connect(line, failed)
+		failed, spare := line.failed, line.spare
+		if line.spare = nil; spare != nil {
+			spare.isUsed.Store(true)
+		}
+		line.current = start(func() (s *socket, err error) {
+			if s = spare; s == nil || s.ctx.Err() != nil {
+				time.Sleep(pause)
+				if s, err = l.connect(line, failed); err != nil {
+					return nil, err
+				}
+			}
+			l.use(line, s)
+			return s, nil
 		})
 	}
 	return line.current
 }
 
-func (l *link) isConnected() bool {
+// use announces the line's new socket, and looks after its end.
+func (l *link) use(line *line, s *socket) {
+	l.observer.emit(ClientEvent{Type: EventConnected, Address: s.gateway.address})
+	context.AfterFunc(s.ctx, func() {
+		switch {
+		case l.ctx.Err() != nil:
+		case s.wasClosedAsPlanned():
+			l.socket(line)
+		default:
+			l.observer.warn("the connection is broken", "gateway", s.gateway.address, "error", context.Cause(s.ctx))
+		}
+	})
+}
+
+// openSocket returns the socket of the first line, or nil if the client has no connection.
+func (l *link) openSocket() *socket {
 	line := &l.lines[0]
 	line.mu.Lock()
 	defer line.mu.Unlock()
-	return line.current.isDone() && isOpen(line.current)
+	if line.current.isDone() && isOpen(line.current) {
+		return line.current.value
+	}
+	return nil
 }
 
 func isOpen(f *future[*socket]) bool { return f.err == nil && f.value.ctx.Err() == nil }
@@ -126,15 +145,7 @@ func (l *link) connect(line *line, failed failures) (*socket, error) {
 	dial := func(g *gateway) (connection, *Error) { return l.dial(ctx, g, failed) }
 	c, errs := race(ctx, gateways, l.stagger(len(gateways)), dial)
 	if errs == nil {
-		address := c.gateway.url.Redacted()
-		l.observer.emit(ClientEvent{Type: EventConnected, Address: address})
-		return newSocket(l.ctx, c, func(s *socket) {
-			if s.wasClosedAsPlanned() {
-				l.socket(line)
-			} else {
-				l.observer.warn("the connection is broken", "gateway", address, "error", context.Cause(s.ctx))
-			}
-		}), nil
+		return newSocket(l.ctx, c, func(s *socket) { l.move(line, s, nil) }), nil
 	}
 	// A refusal is final only if no other gateway is worth waiting for.
 	causes, isFinal := make([]error, len(errs)), true

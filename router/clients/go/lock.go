@@ -26,7 +26,8 @@ type Option func(*acquisition)
 // WithMode sets the mode of a single lock. The default is [Exclusive].
 func WithMode(mode Mode) Option { return func(a *acquisition) { a.body.Mode = mode } }
 
-// WithPermits makes a single lock a semaphore with up to n holders. All its users must give the same number.
+// WithPermits makes a single lock a semaphore with up to n holders. If its users give different numbers, the smallest
+// one among the holders and the request applies.
 func WithPermits(n int) Option { return func(a *acquisition) { a.body.Permits = &n } }
 
 // WithLease makes a lock or a set expire after d, even while the process is alive. See [Lock.Renew].
@@ -63,8 +64,12 @@ type Lock struct{ guard }
 // Lock acquires a lock, and waits in its queue until ctx ends. The error then wraps that of ctx, and the client
 // withdraws the request in the background. The end of ctx has no effect on the lock once it is held.
 //
-// One client has up to 16 waiters of a name in the cluster, and any number of holders. Further calls wait in the
-// process, in their order of arrival.
+// At the deadline of ctx, the error is [ErrWaitTimeout] if the lock is busy, and [ErrUnavailable] if the cluster has not
+// answered. A client that is too busy to serve the call in time returns [ErrUnavailable] at once. If ctx is that of a
+// guard which the call would wait for, the error is [ErrAlreadyHeld].
+//
+// One client has up to 16 waiters of a name and priority in the cluster, and any number of holders. Further calls wait
+// in the process, by priority and then in their order of arrival.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return c.lock(ctx, name, true, options)
 }
@@ -96,7 +101,10 @@ func (l *Lock) Token() uint64 { return l.grant(0).Token }
 // Unlock cancels the lock's context and releases the lock. It returns [ErrLost] if the lock was lost before, so the
 // work may not have been protected. In an outage it waits until the session is lost, but at most 30 seconds; it
 // then returns [ErrOutcomeUnknown], and the release goes on in the background. Calling it again does no harm.
-func (l *Lock) Unlock() error { return l.release(context.Background()) }
+//
+// Unlock keeps to the deadline of the context with which the lock was acquired, unless that has passed more than a
+// second ago. A release without an answer at that time goes on in the background, and Unlock returns nil.
+func (l *Lock) Unlock() error { return l.releaseInTime() }
 
 // Renew lets the lock's lease end d from now. The fencing token stays.
 func (l *Lock) Renew(ctx context.Context, d time.Duration) error {
@@ -135,8 +143,13 @@ const minLease = 100 * time.Millisecond
 // If ctx ends first, the client withdraws the request, but the cluster may already have granted it. Rely only on the
 // weaker of the two modes until a later Convert has succeeded.
 func (l *Lock) Convert(ctx context.Context, mode Mode) error {
+	if ctx.Err() != nil {
+		return interrupted(ctx, nil)
+	}
 	s := l.session
-	err := l.change(ctx, func() error {
+	limit, cancel := withGrace(ctx)
+	defer cancel()
+	err := l.change(limit, func() error {
 		l.claim.beginConversion()
 		defer l.claim.granted()
 		s.mu.Lock()
@@ -144,9 +157,9 @@ func (l *Lock) Convert(ctx context.Context, mode Mode) error {
 		s.mu.Unlock()
 
 		var response grant
-		body := callBody{LockID: l.grant(0).ID, Mode: mode, Wait: seconds(waitOf(ctx)), sequence: s.begin()}
+		body := callBody{LockID: l.grant(0).ID, Mode: mode, sequence: s.begin()}
 		r := post(lockPath(l.Name())+"/convert", &body)
-		r.class = classWait
+		r.wait, r.class = &body.Wait, classWait
 		err := s.do(ctx, l.ctx, r, &response)
 		if err != nil && r.inDoubt {
 			s.withdraw(r.Path, body, &response)
@@ -156,11 +169,19 @@ func (l *Lock) Convert(ctx context.Context, mode Mode) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if l.converting = false; response.ID != "" {
-			l.grants[0].ID, l.grants[0].Token = response.ID, response.Token
+			l.grants[0].ID, l.grants[0].Token, l.convertedTo = response.ID, response.Token, mode
 		}
 		return err
 	})
-	return explainWait(ctx, true, l.claim.keys, err)
+	switch code := codeOf(err); {
+	case code == ErrWaitTimeout:
+		return timedOut(ctx, l.ctx, err.(*Error))
+	case code == ErrOutcomeUnknown && ctx.Err() == context.Canceled:
+		return waitEnded(ctx, l.claim.keys)
+	case code == ErrOutcomeUnknown && ctx.Err() != nil:
+		return newError(ErrOutcomeUnknown, withReason(ctx, nil), "the mode may have changed")
+	}
+	return err
 }
 
 // A Member is one lock of a set. Only the name is required.
@@ -209,7 +230,7 @@ func (s *LockSet) Tokens() []uint64 {
 }
 
 // Unlock releases all the locks, as [Lock.Unlock] releases one.
-func (s *LockSet) Unlock() error { return s.release(context.Background()) }
+func (s *LockSet) Unlock() error { return s.releaseInTime() }
 
 // A Holder is a client that holds a lock.
 type Holder struct {

@@ -13,8 +13,6 @@ const (
 	// maxStarts limits the jobs between their claims and their work. So a burst queues in the process, where it cannot
 	// time out, and a process that is killed takes few jobs with it.
 	maxStarts = 64
-	// maxClaimPause limits the pause between two attempts to claim a job that another host is starting.
-	maxClaimPause = time.Second
 	// reportTimeout limits the retries of the report of a run's end. Without the report, the run counts as lost.
 	reportTimeout = time.Minute
 
@@ -98,7 +96,7 @@ func (j *job) claim(ctx context.Context) error {
 		}
 		j.returnPermit()
 		select {
-		case <-time.After(min(backoff()<<min(refusals, maxBackoffDoublings), maxClaimPause)):
+		case <-time.After(longBackoff(refusals)):
 		case <-ctx.Done():
 			return j.interruption(ctx)
 		case <-j.client.ctx.Done():
@@ -126,7 +124,7 @@ func (j *job) run(ctx context.Context, work func(context.Context, *Lock) error) 
 	_, err := j.lock.run(ctx, func(working context.Context) error {
 		if notStarted = j.start(ctx); notStarted != nil {
 			if codeOf(notStarted) != errSkipped {
-				j.finish("not-started")
+				j.finish(ctx, "not-started")
 			}
 			return nil
 		}
@@ -135,7 +133,7 @@ func (j *job) run(ctx context.Context, work func(context.Context, *Lock) error) 
 		var succeeded bool // false after a panic
 		defer func() {
 			ran.Outcome, ran.Duration = j.outcome(succeeded), time.Since(j.claimed)
-			j.finish(ran.Outcome)
+			j.finish(ctx, ran.Outcome)
 		}()
 		err := work(working, j.lock)
 		succeeded = err == nil
@@ -186,14 +184,27 @@ func (j *job) outcome(succeeded bool) string {
 	return "failed"
 }
 
-// finish reports the end of the attempt. Without a prompt answer, the report goes on in the background.
-func (j *job) finish(outcome string) {
+// finish reports the end of the attempt. Without a prompt answer, or once ctx has ended, that goes on in the background.
+// The release and Close still wait for the prompt answer.
+func (j *job) finish(ctx context.Context, outcome string) {
 	report := start(func() (struct{}, error) {
 		return struct{}{}, j.tell(j.client.link.ctx, "/finish", outcome)
 	})
+	j.lock.session.beginWork()
+	prompt := start(func() (struct{}, error) {
+		select {
+		case <-report.done:
+		case <-time.After(giveUpAfter):
+		}
+		j.lock.session.endWork()
+		return struct{}{}, nil
+	})
+	j.lock.reported.Store(prompt)
+	limit, cancel := withGrace(ctx)
+	defer cancel()
 	select {
-	case <-report.done:
-	case <-time.After(giveUpAfter):
+	case <-prompt.done:
+	case <-limit.Done():
 	}
 }
 

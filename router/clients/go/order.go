@@ -2,9 +2,7 @@ package wardlock
 
 import (
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strings"
 )
 
 // An endpoint is the far end of a socket. Behind a proxy it has no IP address.
@@ -61,16 +59,4 @@ func moveToEnd[T comparable](items []T, item T) {
 		copy(items[i:], items[i+1:])
 		items[len(items)-1] = item
 	}
-}
-
-// inOrderByEnvironment returns the default of [Dialer.InOrder].
-func inOrderByEnvironment() (bool, error) {
-	value := os.Getenv("WARDLOCK_SERVER_ORDER")
-	switch strings.ToLower(strings.TrimSpace(value)) {
-	case "", "random":
-		return false, nil
-	case "listed":
-		return true, nil
-	}
-	return false, newError(ErrInvalid, nil, `WARDLOCK_SERVER_ORDER must be "random" or "listed", and is %q`, value)
 }

@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// maxUnanswered limits the acquires of one name that are at the cluster.
-	maxUnanswered = 16
 	// A shard remembers 4,096 results of a session, and a waiting set fails if its own are pushed out. These limits
 	// leave room for the release of all that the session has, and for the acquire and release of each later name.
 	maxSessionNames   = 1900
@@ -30,7 +28,7 @@ type pool struct {
 	slots []*slot
 	full  bitset // the slots that take no more claims
 
-	waiting []*claim // those of an explicit session, in order of arrival
+	waiting []*claim // those of an explicit session, by priority and then by arrival
 }
 
 // A key is a name in the namespace of its kind.
@@ -48,8 +46,10 @@ type usage struct {
 	claims int
 	slots  bitset
 	// Tries have their own queue, because only the cluster knows whether the waits are blocked or merely in flight.
-	waits, tries semaphore
+	waits, tries turns
 	refusal      atomic.Pointer[refusal] // the latest one of a try
+	holders      atomic.Int32            // the guards of the name that are neither lost nor released
+	isStalled    atomic.Bool             // an acquire has found the cluster unavailable, and none has been answered since
 }
 
 // A slot is the place of a session, and of those that replace it.
@@ -68,6 +68,7 @@ type claim struct {
 	keys         []key
 	names        []claimedName
 	slot         *slot
+	priority     int
 	isWaitingSet bool
 	ready        chan struct{} // closed when a waiting claim of an explicit session has its turns
 }
@@ -75,77 +76,54 @@ type claim struct {
 type claimedName struct {
 	key
 	*usage
-	queue   semaphore
+	queue   *turns // nil for a root
 	hasTurn bool
 }
 
 func newPool(c *Client) *pool { return &pool{client: c, names: map[key]*usage{}} }
 
-// claim waits for the turn of each name, and then chooses a slot. The root is empty outside of hierarchies.
-func (p *pool) claim(ctx context.Context, keys []key, root string, waits bool) (*claim, error) {
-	c := p.newClaim(keys, root, waits)
-	if !c.takeTurns(ctx, waits) {
-		switch c.free(); {
+// claim waits for the turn of each name, and then chooses a slot.
+func (p *pool) claim(ctx context.Context, a *acquisition) (*claim, error) {
+	c := p.newClaim(a)
+	if !c.takeTurns(ctx, a.waits) {
+		c.free()
+		switch isBusy := a.waits && !c.isStalled() && p.client.link.openSocket() != nil; {
 		case p.client.ctx.Err() != nil:
 			return nil, closedError()
-		case waits:
-			return nil, waitEnded(ctx, keys)
-		case p.explicit != nil:
-			return nil, newError(ErrHeld, nil, "the session is already using %s", describe(keys))
+		case isBusy:
+			a.isCounted = true
+			return nil, waitEnded(ctx, a.keys)
+		case !a.waits && p.explicit != nil:
+			return nil, newError(ErrHeld, nil, "the session is already using %s", describe(a.keys))
 		}
 		return nil, interrupted(ctx, nil)
 	}
 	if p.explicit == nil {
-		p.place(c, waits)
+		p.place(c, a.waits)
 	}
 	return c, nil
 }
 
-// takeTurns reports whether the claim has got the turns of all its names.
-func (c *claim) takeTurns(ctx context.Context, waits bool) bool {
-	p := c.pool
-	if p.explicit == nil {
-		for i := range c.names {
-			name := &c.names[i]
-			if name.hasTurn = name.queue.acquire(ctx, p.client.ctx, nil); !name.hasTurn {
-				return false
-			}
-		}
-		return true
-	}
-	// Here a turn lasts until the release, so a set that kept some could block the holder that it waits for.
-	p.mu.Lock()
-	if hasTurns := c.takeAllTurnsLocked(); hasTurns || !waits {
-		p.mu.Unlock()
-		return hasTurns
-	}
-	c.ready = make(chan struct{})
-	p.waiting = append(p.waiting, c)
-	p.mu.Unlock()
-	select {
-	case <-c.ready:
-		return true
-	case <-ctx.Done():
-	case <-p.client.ctx.Done():
-	}
-	return false
+func (c *claim) isStalled() bool {
+	return slices.ContainsFunc(c.names, func(name claimedName) bool { return name.isStalled.Load() })
 }
 
-func (c *claim) takeAllTurnsLocked() bool {
-	if slices.ContainsFunc(c.names, func(name claimedName) bool { return len(name.queue) > 0 }) {
-		return false
+func (c *claim) setStalled(isStalled bool) {
+	for _, name := range c.names {
+		name.isStalled.Store(isStalled)
 	}
-	for i := range c.names {
-		c.names[i].hasTurn = c.names[i].queue.tryAcquire()
-	}
-	if c.ready != nil {
-		close(c.ready)
-	}
-	return true
 }
 
-func (p *pool) newClaim(keys []key, root string, waits bool) *claim {
-	c := &claim{pool: p, keys: keys}
+// countHolder adds 1 or -1 to the holders of the claim's names.
+func (c *claim) countHolder(change int32) {
+	for _, name := range c.names {
+		name.holders.Add(change)
+	}
+}
+
+func (p *pool) newClaim(a *acquisition) *claim {
+	keys, root := a.keys, a.root()
+	c := &claim{pool: p, keys: keys, priority: a.body.Priority}
 	if len(keys) > 1 {
 		// With one order for all, no two sets wait for each other's turns.
 		byName := func(a, b key) int { return strings.Compare(a.name, b.name) }
@@ -155,16 +133,11 @@ func (p *pool) newClaim(keys []key, root string, waits bool) *claim {
 	defer p.mu.Unlock()
 	for _, k := range keys {
 		u := p.useLocked(k)
-		queue, size := &u.waits, maxUnanswered
-		if p.explicit != nil {
-			size = 1
-		} else if !waits {
+		queue := &u.waits
+		if p.explicit == nil && !a.waits {
 			queue = &u.tries
 		}
-		if *queue == nil {
-			*queue = make(semaphore, size)
-		}
-		c.names = append(c.names, claimedName{key: k, usage: u, queue: *queue})
+		c.names = append(c.names, claimedName{key: k, usage: u, queue: queue})
 	}
 	if root != "" && p.explicit == nil {
 		// It has no queue, or the waiters of one name would hold up those of all others.
@@ -242,7 +215,7 @@ func (c *claim) endTurnsLocked() {
 	for i := range c.names {
 		if name := &c.names[i]; name.hasTurn {
 			name.hasTurn = false
-			name.queue.release()
+			name.queue.end(c.priority)
 		}
 	}
 	if c.isWaitingSet {

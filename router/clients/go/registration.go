@@ -21,6 +21,10 @@ type Registration struct {
 	cancel     context.CancelCauseFunc
 	stale      chan struct{} // has a value if the cluster may lack the instance or its latest health
 
+	// The id's turn guards these fields.
+	revision uint64 // that of the latest write of the instance
+	since    string // a watch token from before the instance was last seen, unless reads are denied
+
 	// A session's mutex comes before this one, so no method of a guard is called under it.
 	mu       sync.Mutex
 	health   Health
@@ -33,7 +37,8 @@ type Registration struct {
 // outage, the client registers it again with its latest health, for as long as that takes, and tells [Dialer.Logger].
 //
 // The last one to register an id has it. An earlier registration of this client is lost at once. One of another client
-// does not take the id back: from its next change of health or session on, it waits until the later instance is gone.
+// is in [Jeopardy] until the later instance is gone, and then comes back. If an operator removes the instance, the
+// registration is lost. The client notices each of these within four seconds.
 func (c *Client) Register(ctx context.Context, instance Instance) (*Registration, error) {
 	instance.Tags, instance.Metadata = slices.Clone(instance.Tags), maps.Clone(instance.Metadata)
 	r := &Registration{
@@ -96,23 +101,20 @@ func (r *Registration) Deregister() error {
 		return nil
 	}
 	r.emit(ClientEvent{Type: EventReleased, Duration: time.Since(r.registered)})
-	_, wasListed := r.currentTerm()
 	switch err := r.remove(context.Background()); codeOf(err) {
-	case "no-such-instance", "foreign-instance":
-		if wasListed {
-			return r.lostError("another client has removed or replaced it", err)
-		}
-	case ErrLost:
+	case "no-such-instance", "foreign-instance", ErrLost:
+		return nil
 	default:
 		return err
 	}
-	return nil
 }
 
 // Context returns a context that is cancelled when the registration has ended for good: it is deregistered, the client
-// has registered the id again or is closed, or the cluster denies access. [context.Cause] then returns the same as Err.
-// It has the values of the context of [Client.Register], but does not end with that one.
-func (r *Registration) Context() context.Context { return checkedContext{r.ctx, r.check} }
+// has registered the id again or is closed, an operator has removed it, or the cluster denies access. [context.Cause]
+// then returns the same as Err. It has the values of the context of [Client.Register], but does not end with that one.
+func (r *Registration) Context() context.Context {
+	return &checkedContext{Context: r.ctx, check: r.check}
+}
 
 // Err returns nil until the registration has ended for good, and afterwards an error with [ErrLost] or [ErrReleased].
 func (r *Registration) Err() error {
@@ -155,6 +157,10 @@ func (r *Registration) keep() {
 		case <-term.ctx.Done():
 		case <-r.stale:
 		case <-r.ctx.Done():
+		case <-time.After(r.checkPause()):
+			if r.verify(term) {
+				continue
+			}
 		}
 		r.restore()
 	}
@@ -163,17 +169,18 @@ func (r *Registration) keep() {
 // restore retries until the cluster has the instance with its latest health, or the registration has ended.
 func (r *Registration) restore() {
 	warnedAt, wasLost, wasTaken := time.Now(), false, false
-	for failures := 0; r.Err() == nil; failures++ {
+	for failures, pause := 0, backoff(); r.Err() == nil; failures++ {
 		term, _ := r.currentTerm()
 		isLost := term.Err() != nil
 		if isLost && !wasLost && r.Err() == nil {
 			wasLost = true
 			r.warn("the session of an instance is lost; registering it again", "error", term.Err())
 		}
-		if !sleep(r.ctx, backoff()<<min(failures, maxBackoffDoublings)) {
+		if !sleep(r.ctx, pause) {
 			return
 		}
-		switch err := r.putAgain(isLost); {
+		err := r.putAgain(isLost)
+		switch pause = longBackoff(failures); {
 		case r.Err() != nil:
 		case err == nil:
 			if wasLost || wasTaken {
@@ -182,8 +189,13 @@ func (r *Registration) restore() {
 			return
 		case codeOf(err) == ErrAccessDenied:
 			r.lose("the cluster refuses it", err)
-		case time.Since(warnedAt) >= warningInterval, err == error(errTaken) && !wasTaken:
-			warnedAt, wasTaken = time.Now(), wasTaken || err == error(errTaken)
+		case err == error(errTaken):
+			if pause = r.checkPause(); !wasTaken {
+				wasTaken = true
+				r.warn("another client has registered the id; waiting until it is free")
+			}
+		case time.Since(warnedAt) >= warningInterval:
+			warnedAt = time.Now()
 			r.warn("cannot register an instance, and keeps trying", "error", err)
 		}
 	}
@@ -201,7 +213,7 @@ func (r *Registration) putAgain(inNewSession bool) error {
 
 // beginTerm reserves the instance's name in a live session.
 func (r *Registration) beginTerm(ctx context.Context) error {
-	claim, err := r.client.pool.claim(ctx, []key{r.id.key}, "", true)
+	claim, err := r.client.pool.claim(ctx, &acquisition{keys: []key{r.id.key}, waits: true})
 	if err != nil {
 		return err
 	}
@@ -211,7 +223,7 @@ func (r *Registration) beginTerm(ctx context.Context) error {
 		return err
 	}
 	term, remove := &guard{onChange: r.notify}, r.removal(s)
-	term.giveBack = func(ctx context.Context) error { return s.settle(ctx, remove, nil) }
+	term.giveBack = func(ctx context.Context) error { return s.settle(ctx, classCleanup, remove, nil) }
 	if err := term.adopt(r.ctx, s, claim, time.Time{}); err != nil {
 		return err
 	}
@@ -231,12 +243,13 @@ func (r *Registration) put(term *guard, isFirst bool) error {
 		return cmp.Or(r.Err(), term.Err())
 	}
 	defer r.id.turn.release()
-	if !isFirst {
-		if err := r.yieldToSuccessor(term); err != nil {
-			return err
-		}
+	var err error
+	if isFirst {
+		r.since, err = r.client.serviceToken(r.ctx, term.ctx, r.instance.Service)
+	} else {
+		_, err = r.look(term)
 	}
-	if err := r.Err(); err != nil {
+	if err := cmp.Or(r.Err(), err); err != nil {
 		return err
 	}
 	s := term.session
@@ -249,30 +262,16 @@ func (r *Registration) put(term *guard, isFirst bool) error {
 	r.mu.Unlock()
 	put := &request{Method: http.MethodPut, Path: r.id.path, Body: body, Key: rand.Text(), changes: true}
 	// The call outlives its caller, so that it cannot overtake a later one and bring the instance back.
-	if err := s.do(context.Background(), s.life, put, nil); err != nil {
+	var written struct{ Revision uint64 }
+	if err := s.do(context.Background(), s.life, put, &written); err != nil {
 		return err
 	}
+	r.revision = written.Revision
 	if earlier := r.id.take(r, s); earlier != nil {
 		earlier.lose("a later registration has replaced it", nil)
 	}
 	r.setListed(term, true)
 	return nil
-}
-
-var errTaken = newError("foreign-instance", nil, "another client has registered the id")
-
-// yieldToSuccessor fails while another client has the id, so that the two do not take it from each other in turns.
-func (r *Registration) yieldToSuccessor(term *guard) error {
-	var listed struct{ SessionID string }
-	err := term.session.do(r.ctx, term.ctx, &request{Method: http.MethodGet, Path: r.id.path}, &listed)
-	if code := codeOf(err); code == "no-such-instance" || code == ErrAccessDenied {
-		return nil // a client may have the right to register without the right to read
-	}
-	if err == nil && !r.id.hasSession(listed.SessionID) {
-		r.setListed(term, false)
-		return errTaken
-	}
-	return err
 }
 
 // remove ends the instance in the cluster, after the registration has ended.

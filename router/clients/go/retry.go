@@ -3,13 +3,11 @@ package wardlock
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // giveUpAfter is the time for which a call goes on without service, unless it may have been applied.
@@ -25,22 +23,26 @@ type request struct {
 	Path   string `json:"path"`
 	Body   any    `json:"body,omitempty"`
 	Key    string `json:"key,omitempty"`
+	// Timeout is in seconds.
+	Timeout float64 `json:"timeout,omitempty"`
 	// Attached is the size of values. A call that has this field gets the values of its answers attached.
 	Attached *int `json:"attached,omitempty"`
 
 	values attachment
 
-	class    class
-	changes  bool          // it matters whether an attempt without an answer was applied
-	persists bool          // an outage is no reason to give up
-	patience time.Duration // if positive, the socket counts as broken after this time without an answer
+	class     class
+	changes   bool          // it matters whether an attempt without an answer was applied
+	persists  bool          // an outage is no reason to give up
+	patience  time.Duration // if positive, the socket counts as broken after this time without an answer
+	isAcquire bool          // the gateway counts it as failed if it is given up outside its lock's queue
+	wait      *float64      // the field of the body that gets the wait of each attempt, if the call waits for a lock
 
 	takesStream     bool    // the caller reads further answers from rest
 	dependsOnRights bool    // the call must not be sent again with another credential
 	rest            *stream // the answers after the first one, if there are any
 
 	inDoubt             bool // an attempt may have been applied
-	pending             bool // the last attempt was queued or in flight when the caller gave up
+	isCounted           bool // a gateway knows that the call has failed, if it has
 	firstSent, lastSent time.Time
 	queued              time.Duration // the time spent behind the client's own calls, which is no outage
 }
@@ -48,22 +50,9 @@ type request struct {
 // do sends a request until it is answered (rules 4 and 5), and decodes the answer into result. The call also ends with
 // owner, the context of the client, session or guard that it belongs to, and then returns that context's cause.
 func (l *link) do(ctx, owner context.Context, r *request, result any) error {
-	object, err := marshal(r)
-	if err != nil {
-		return newError(ErrInvalid, err, "cannot encode the request")
-	}
-	it := item{object: object, attached: r.values.attached}
-	if it.size() > maxCallBytes {
-		return newError("too-large", nil, "the request has %d bytes, and the limit is %d", it.size(), maxCallBytes)
-	}
-	// The gateway would refuse the whole message, at each retry again.
-	if !utf8.Valid(object) {
-		return newError(ErrInvalid, nil, "the request is not UTF-8")
-	}
 	line := &l.lines[0]
 	if r.class == classWait {
 		if line = l.reserveWait(ctx, owner); line == nil {
-			r.pending = true
 			return cmp.Or(context.Cause(owner), error(interrupted(ctx, nil)))
 		}
 		defer func() {
@@ -78,15 +67,20 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 	var failure error // the reason for the latest retry
 	var wasSent, reauthenticated bool
 	for ctx.Err() == nil && owner.Err() == nil {
-		s, a, err := l.attempt(ctx, owner, line, r, it)
+		s, a, err := l.attempt(ctx, owner, line, r)
 		if s != nil && !wasSent {
 			// The first attempt may have waited in a queue, and that was no outage.
 			wasSent, giveUp, r.queued = true, time.Now().Add(giveUpAfter), 0
 		}
 		pause, isTransient := a.pause(), true
+		unsendable, isUnsendable := err.(unsendableError)
 		switch {
 		case err == errInterrupted:
 			continue
+		case err == errNoRoom:
+			return newError(ErrUnavailable, err, "the call cannot be served in time, and was not sent")
+		case isUnsendable:
+			return unsendable.reason
 		case err == errKeyExpires:
 			return newError(ErrOutcomeUnknown, failure, "the change may have been applied, and it is too late to ask")
 		case err == errPlannedClose && !r.mayHaveBrokenLock():
@@ -113,7 +107,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 			return nil
 		default:
 			problem := parseProblem(a.Status, a.Body)
-			err = problem
+			err, r.isCounted = problem, r.isCounted || a.Status >= http.StatusInternalServerError
 			switch {
 			case a.Status == http.StatusUnauthorized:
 				s.drop(problem)
@@ -126,16 +120,19 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 			case a.Status == http.StatusGatewayTimeout:
 				r.inDoubt = r.inDoubt || r.changes
 			case problem.Code == "overloaded":
-				if !r.inDoubt && !r.persists && !l.retries.take(time.Now()) {
-					return newError(ErrUnavailable, problem, "too many retries")
+				now, deadline := time.Now(), r.deadline(ctx)
+				// A retry in the second half of the time could turn this clear refusal into an unknown outcome.
+				isLate := !deadline.IsZero() && now.Add(pause).Sub(r.firstSent) > deadline.Sub(r.firstSent)/2
+				if !r.inDoubt && !r.persists && (isLate || !l.retries.take(now)) {
+					return newError(ErrUnavailable, problem, "the cluster is overloaded")
 				}
 			case a.Status == http.StatusServiceUnavailable:
 				// The gateway may be full, or cut off from the cluster. The age keeps the client from hopping.
 				if l.hasChoice.Load() && time.Since(s.opened) > giveUpAfter {
-					s.drop(problem)
+					l.move(line, s, problem)
 				}
 			case a.Status >= http.StatusInternalServerError:
-				if r.inDoubt = r.inDoubt || r.changes; r.class != classCleanup {
+				if r.inDoubt = r.inDoubt || r.changes; r.class != classCleanup && r.class != classCancel {
 					return problem
 				}
 			default:
@@ -180,81 +177,6 @@ func (r *request) mayOutliveKey() bool {
 	return r.inDoubt && r.Key != "" && r.class != classWait && !r.persists && left(r.firstSent.Add(resendLimit)) <= 0
 }
 
-var (
-	errInterrupted = errors.New("interrupted")
-	errKeyExpires  = errors.New("the key expires")
-)
-
-// attempt sends a request once. It returns no socket if there was none to send it on.
-func (l *link) attempt(ctx, owner context.Context, line *line, r *request, it item) (*socket, answer, error) {
-	connecting := l.socket(line)
-	if !connecting.isDone() {
-		if ctx.Value(connectingKey{}) == line {
-			return nil, answer{}, newError(ErrInvalid, nil, "Dialer.Token cannot use the connection that waits for it")
-		}
-		select {
-		case <-connecting.done:
-		case <-ctx.Done():
-			return nil, answer{}, errInterrupted
-		case <-owner.Done():
-			return nil, answer{}, errInterrupted
-		}
-	}
-	s, err := connecting.value, connecting.err
-	if err != nil {
-		return nil, answer{}, err
-	}
-	room := s.room[r.class]
-	if !room.tryAcquire() {
-		began := time.Now()
-		hasRoom := room.acquire(ctx, owner, s.ctx.Done())
-		if r.queued += time.Since(began); !hasRoom {
-			r.pending = s.ctx.Err() == nil
-			return s, answer{}, cmp.Or(context.Cause(s.ctx), errInterrupted)
-		}
-	}
-	var parked *time.Timer
-	if r.class == classWait {
-		parked = time.AfterFunc(waitActiveTime, room.release)
-	}
-	defer func() {
-		if parked == nil || parked.Stop() {
-			room.release()
-		}
-	}()
-	if r.mayOutliveKey() {
-		return s, answer{}, errKeyExpires
-	}
-	if r.lastSent = time.Now(); r.firstSent.IsZero() {
-		r.firstSent = r.lastSent
-	}
-	if r.patience > 0 {
-		arrived := s.expectWithin(r.patience)
-		defer func() {
-			if arrived(); time.Since(r.lastSent) >= r.patience {
-				r.patience *= 2 // the cluster may be this slow on every connection
-			}
-		}()
-	}
-	id, answered := s.send(it, r.class)
-	select {
-	case a := <-answered:
-		return s, a, nil
-	case <-s.ctx.Done():
-		if len(answered) > 0 { // a gateway sends its last answers just before it closes the socket
-			return s, <-answered, nil
-		}
-		r.inDoubt = r.inDoubt || r.changes
-		return s, answer{}, context.Cause(s.ctx)
-	case <-ctx.Done():
-	case <-owner.Done():
-	}
-	// A change runs to its end, because a transaction that stops halfway holds up other clients.
-	s.forget(id, r.Method == http.MethodGet)
-	r.inDoubt, r.pending = r.inDoubt || r.changes, true
-	return s, answer{}, errInterrupted
-}
-
 // interrupted returns the error of a call that has changed nothing, and whose context has ended.
 func interrupted(ctx context.Context, failure error) *Error {
 	if ctx.Err() == context.Canceled {
@@ -275,6 +197,9 @@ func withReason(ctx context.Context, failure error) error {
 	}
 	return err
 }
+
+// longBackoff returns the pause after so many failures. It stays short enough for work to resume soon after an outage.
+func longBackoff(failures int) time.Duration { return backoff() * time.Duration(min(failures+1, 10)) }
 
 func backoff() time.Duration { return 10*time.Millisecond + rand.N(90*time.Millisecond) }
 

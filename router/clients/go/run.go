@@ -7,20 +7,17 @@ import (
 	"time"
 )
 
-const (
-	// releaseGrace is the time for which Do and Lead still wait for their release when their context has ended.
-	releaseGrace = 500 * time.Millisecond
-	// maxBackoffDoublings limits the pause between two campaigns or registrations to about three seconds.
-	maxBackoffDoublings = 5
-	// warningInterval is the minimum time between two warnings that the client cannot campaign or register.
-	warningInterval = time.Minute
-)
+// warningInterval is the minimum time between two warnings that the client cannot campaign or register.
+const warningInterval = time.Minute
 
 // Do acquires a lock as [Client.Lock] does, runs work, and releases the lock when work returns or panics. The context
 // of work ends with ctx, or when the lock is lost. [WithLease] limits the run time, even if work hangs.
 //
 // Do returns the error of work. If the lock was lost, the error also matches [ErrLost], whatever work has returned.
-// A release that has no answer half a second after the end of ctx goes on in the background.
+// Once ctx has ended, the release goes on in the background.
+//
+// Locks are not reentrant. If work asks for its own lock with the context that it was given, that call fails with
+// [ErrAlreadyHeld].
 func (c *Client) Do(ctx context.Context, name string, work func(context.Context, *Lock) error, options ...Option) error {
 	lock, err := c.Lock(ctx, name, options...)
 	if err != nil {
@@ -68,9 +65,9 @@ func (c *Client) Lead(ctx context.Context, election, candidate string, work func
 			c.observer.warn("cannot campaign, and keeps trying", "election", election, "error", err)
 		}
 		select {
-		case <-time.After(backoff() << min(failures, maxBackoffDoublings)):
+		case <-time.After(longBackoff(failures)):
 		case <-ctx.Done():
-			return waitEnded(ctx, []key{{KindElection, election}})
+			return interrupted(ctx, err)
 		case <-c.ctx.Done():
 			return closedError()
 		}
@@ -82,9 +79,8 @@ func (g *guard) run(ctx context.Context, work func(context.Context) error) (wasL
 	g.session.beginWork()
 	defer g.session.endWork()
 	defer func() {
-		limit, cancel := context.WithCancel(context.Background())
+		limit, cancel := withGrace(ctx)
 		defer cancel()
-		defer context.AfterFunc(ctx, func() { sleep(limit, releaseGrace); cancel() })()
 		failure := g.release(limit)
 		wasLost = codeOf(g.Err()) == ErrLost || errors.Is(failure, Code("expired")) || isSessionGone(errors.Unwrap(failure))
 		switch {
@@ -115,5 +111,5 @@ func (g *guard) run(ctx context.Context, work func(context.Context) error) (wasL
 	if err := g.Err(); err != nil {
 		return false, err
 	}
-	return false, work(checkedContext{working, check})
+	return false, work(&checkedContext{Context: working, check: check, guard: g, isWork: true})
 }

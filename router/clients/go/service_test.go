@@ -71,6 +71,8 @@ func TestARegistrationOutlastsAnOutageWithItsLatestHealth(t *testing.T) {
 func scriptedService(t *testing.T, dialer wardlock.Dialer, sessionsEnd *atomic.Bool, script func(call) (int, string)) *wardlock.Client {
 	return dial(t, dialer, gateway(t, func(c call) (int, string) {
 		switch {
+		case strings.HasPrefix(c.Path, "/watch"):
+			return 200, `{"events":[],"next":"now"}`
 		case !strings.HasPrefix(c.Path, "/sessions"):
 			return script(c)
 		case sessionsEnd.Load():
@@ -107,8 +109,10 @@ func TestDeregisteringWithoutASessionStillRemovesTheInstance(t *testing.T) {
 	calls, log := make(chan string, 100), make(lines, 1000)
 	dialer := wardlock.Dialer{TTL: 3 * time.Second, Logger: slog.New(slog.NewTextHandler(log, nil))}
 	owner := scriptedService(t, dialer, &sessionsEnd, func(c call) (int, string) {
-		calls <- c.Method + " " + c.Path
-		return 200, "{}"
+		if c.Method != "GET" {
+			calls <- c.Method + " " + c.Path
+		}
+		return 200, `{"sessionId":"s"}`
 	})
 	registration := must(owner.Register(ctx, web(t, 80)))
 	receive(t, calls)

@@ -114,7 +114,7 @@ func checkTTL(ttl time.Duration) error {
 func (s *Session) ID() string { return s.id }
 
 // Context returns a context that is cancelled when the session is lost or closed.
-func (s *Session) Context() context.Context { return checkedContext{s.ctx, s.check} }
+func (s *Session) Context() context.Context { return &checkedContext{Context: s.ctx, check: s.check} }
 
 // Close ends this session in the way in which [Client.Close] ends all.
 func (s *Session) Close() error {
@@ -130,10 +130,17 @@ func (s *Session) deleteNow() error {
 	s.lose("the session is closed", nil)
 	c := s.client
 	defer c.disconnectIfDone()
-	ctx, cancel := context.WithTimeout(context.Background(), giveUpAfter)
-	defer cancel()
-	r := &request{Method: http.MethodDelete, Path: "/sessions/" + s.id, class: classCleanup, changes: true, patience: s.ttl / 2}
-	err := c.link.do(ctx, c.link.ctx, r, nil)
+	// A cluster that comes back gives each session a whole TTL, for which this one's locks would block their next holders.
+	// So the request goes on until it is answered, or the client has finished closing.
+	r := &request{Method: http.MethodDelete, Path: "/sessions/" + s.id, class: classUrgent, inDoubt: true, patience: s.ttl / 2}
+	ending := start(func() (struct{}, error) { return struct{}{}, c.link.do(context.Background(), c.link.ctx, r, nil) })
+	var err error
+	select {
+	case <-ending.done:
+		err = ending.err
+	case <-time.After(giveUpAfter):
+		err = newError(ErrUnavailable, nil, "the cluster has not ended the session within %v", giveUpAfter)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.sessions, s)
@@ -306,8 +313,8 @@ func post(path string, body any) *request {
 }
 
 // settle makes a call until it is answered, the session is lost (rule 6), or ctx ends.
-func (s *Session) settle(ctx context.Context, r *request, result any) error {
-	r.class, r.inDoubt = classCleanup, true
+func (s *Session) settle(ctx context.Context, class class, r *request, result any) error {
+	r.class, r.inDoubt = class, true
 	return s.do(ctx, s.life, r, result)
 }
 

@@ -30,7 +30,8 @@ type class int
 const (
 	classPlain   class = iota
 	classWait          // may stay unanswered for long: a wait in a lock's queue, or a watch
-	classCleanup       // releases and cancels, which must finish (rule 6)
+	classCleanup       // releases, which must finish (rule 6)
+	classCancel        // cancels, which pile up behind a shard that is down
 	classUrgent        // keeps sessions alive and guards checked; has no limit, and is sent first
 	classCount
 )
@@ -73,9 +74,12 @@ type socket struct {
 	ctx    context.Context // ends when the socket breaks
 	drop   context.CancelCauseFunc
 	wake   chan struct{}
-	room   [classCount]semaphore // for active calls
+	room   [classCount]*window // for active calls
+	onMove func(*socket)       // must not block
 
 	hasServed atomic.Bool // a call has been answered with a status below 500
+	isMoving  atomic.Bool // the client is looking for a better socket
+	isUsed    atomic.Bool // the socket was a spare, and its line has taken it
 
 	mu         sync.Mutex
 	lastID     uint64
@@ -96,20 +100,15 @@ type item struct {
 
 func (it item) size() int { return len(it.object) + len(it.attached) }
 
-func newSocket(ctx context.Context, c connection, onEnd func(*socket)) *socket {
-	s := &socket{connection: c, opened: time.Now(), wake: make(chan struct{}, 1)}
+func newSocket(ctx context.Context, c connection, onMove func(*socket)) *socket {
+	s := &socket{connection: c, opened: time.Now(), wake: make(chan struct{}, 1), onMove: onMove}
 	s.inFlight, s.streams = map[uint64]chan answer{}, map[uint64]*stream{}
 	s.ctx, s.drop = context.WithCancelCause(ctx)
 	for class := range classUrgent {
-		s.room[class] = make(semaphore, maxActiveCalls)
+		s.room[class] = &window{free: maxActiveCalls}
 	}
 	s.conn.SetReadLimit(maxAnswerBytes)
-	context.AfterFunc(s.ctx, func() {
-		s.conn.CloseNow()
-		if ctx.Err() == nil {
-			onEnd(s)
-		}
-	})
+	context.AfterFunc(s.ctx, func() { s.conn.CloseNow() })
 	go func() { s.dropAfterRead(s.read()) }()
 	go func() { s.dropAfterWrite(s.write()) }()
 	go func() { s.dropAfterWrite(s.keepWatch()) }()
@@ -142,6 +141,14 @@ func (s *socket) send(it item, class class) (uint64, <-chan answer) {
 	it.id = s.lastID
 	s.enqueue(it, class)
 	return s.lastID, answered
+}
+
+// notify queues an item that gets no answer.
+func (s *socket) notify(object string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastID++
+	s.enqueue(item{id: s.lastID, object: []byte(object)}, classPlain)
 }
 
 // forget gives up on the answers to a call. With abandon, the gateway stops working on it, too.
@@ -262,6 +269,8 @@ func (s *socket) read() error {
 				answered <- a
 			} else if st := s.streams[a.ID]; st != nil {
 				st.addLocked(a)
+			} else if a.Move {
+				s.onMove(s)
 			} else if a.ID == 0 {
 				// The gateway could not tell which call it refused, so that call would wait forever.
 				err = parseProblem(a.Status, a.Body)

@@ -27,7 +27,7 @@ func (f *future[T]) isDone() bool {
 	}
 }
 
-// A semaphore admits as many goroutines as its capacity, in their order of arrival. A nil one admits all.
+// A semaphore admits as many goroutines as its capacity, in their order of arrival.
 type semaphore chan struct{}
 
 func (s semaphore) tryAcquire() bool {
@@ -35,7 +35,7 @@ func (s semaphore) tryAcquire() bool {
 	case s <- struct{}{}:
 		return true
 	default:
-		return s == nil
+		return false
 	}
 }
 
@@ -54,11 +54,7 @@ func (s semaphore) acquire(ctx, owner context.Context, abort <-chan struct{}) bo
 	return false
 }
 
-func (s semaphore) release() {
-	if s != nil {
-		<-s
-	}
-}
+func (s semaphore) release() { <-s }
 
 // signal wakes the reader of a channel with room for one signal, and never blocks.
 func signal(wake chan<- struct{}) {

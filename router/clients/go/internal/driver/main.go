@@ -25,7 +25,10 @@ type command struct {
 	Mode                             wardlock.Mode
 	TTLMs, LeaseMs, Permits, Port    int
 	WaitMs                           *int
-	Hierarchy                        bool
+	Hierarchy, Spawned               bool
+	Nested                           string
+	Health                           wardlock.Health
+	Priority, DeadlineMs, WorkMs     int
 	RunMs, StopMs, AtLeastMs         int
 	AtMostMs, StopTimeoutMs          int
 	Closes, Fails, InOrder           bool
@@ -100,6 +103,10 @@ func (c command) run(ctx context.Context) (object, error) {
 		client, err := dialer.Dial(ctx, c.Addresses...)
 		handles.Store(c.ID, client)
 		return object{}, err
+	case "order":
+		return c.order(client), nil
+	case "setHealth":
+		return object{}, handle[*wardlock.Registration](c.Of).SetHealth(ctx, c.Health)
 	case "resetJob":
 		return object{}, client.ResetJob(ctx, c.Name)
 	case "close":
@@ -163,9 +170,11 @@ func (c command) run(ctx context.Context) (object, error) {
 		result, err := client.Commit(ctx, txn)
 		return object{"succeeded": result.Succeeded}, err
 	case "register":
-		instance := wardlock.Instance{Service: c.Service, ID: c.Instance, Address: c.Address, Port: c.Port}
+		instance := wardlock.Instance{Service: c.Service, ID: c.Instance, Address: c.Address, Port: c.Port, Health: c.Health}
 		registration, err := client.Register(ctx, instance)
-		handles.Store(c.ID, registration)
+		if err == nil {
+			c.keep(registration)
+		}
 		return object{}, err
 	case "instances":
 		instances, err := client.Instances(ctx, c.Service)
@@ -197,7 +206,7 @@ func (c command) acquire(ctx context.Context, client *wardlock.Client) (object, 
 		ctx, cancel = context.WithTimeout(ctx, ms(*c.WaitMs))
 		defer cancel()
 	}
-	options := []wardlock.Option{wardlock.WithMode(c.Mode)}
+	options := []wardlock.Option{wardlock.WithMode(c.Mode), wardlock.WithPriority(c.Priority)}
 	if c.Hierarchy {
 		options = append(options, wardlock.Hierarchy())
 	}
@@ -224,12 +233,17 @@ func (c command) acquire(ctx context.Context, client *wardlock.Client) (object, 
 	if err != nil {
 		return nil, err
 	}
-	handles.Store(c.ID, held)
-	context.AfterFunc(held.Context(), func() { output <- object{"id": c.ID, "event": "lost"} })
+	c.keep(held)
 	if set, ok := held.(*wardlock.LockSet); ok {
 		return object{"tokens": set.Tokens()}, nil
 	}
 	return object{"token": held.(interface{ Token() uint64 }).Token()}, nil
+}
+
+// keep makes a guard known to later commands, and reports its end.
+func (c command) keep(held guard) {
+	handles.Store(c.ID, held)
+	context.AfterFunc(held.Context(), func() { output <- object{"id": c.ID, "event": "lost"} })
 }
 
 func (c command) follow(watcher *wardlock.Watcher) {
@@ -288,39 +302,4 @@ func view[T any](cache *wardlock.Cache[T], add func(object, string, T)) func() o
 		}
 		return object{"entries": entries, "ageMs": age.Milliseconds()}
 	}
-}
-
-func (c command) guarded(ctx context.Context, client *wardlock.Client) (object, error) {
-	work := func(ctx context.Context, _ *wardlock.Lock) error {
-		output <- object{"id": c.ID, "event": "began", "atMs": time.Now().UnixMilli()}
-		if c.Closes {
-			client.Close()
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(ms(c.RunMs)):
-		}
-		time.Sleep(ms(c.StopMs))
-		output <- object{"id": c.ID, "event": "finished", "atMs": time.Now().UnixMilli()}
-		return nil
-	}
-	switch c.Op {
-	case "run":
-		return object{}, client.Do(ctx, c.Name, work)
-	case "lead":
-		return object{}, client.Lead(ctx, c.Name, "driver", func(ctx context.Context, _ *wardlock.Leadership) error {
-			return work(ctx, nil)
-		})
-	}
-	errJob := errors.New("the job has failed")
-	ran, err := client.OnceWithin(ctx, c.Name, ms(c.AtLeastMs), ms(c.AtMostMs), func(ctx context.Context, lock *wardlock.Lock) error {
-		if work(ctx, lock); c.Fails {
-			return errJob
-		}
-		return nil
-	})
-	if err == errJob {
-		err = nil
-	}
-	return object{"ran": ran}, err
 }

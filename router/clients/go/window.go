@@ -1,0 +1,100 @@
+package wardlock
+
+import (
+	linked "container/list"
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+var errNoRoom = errors.New("the client is overloaded: its calls queue for too long")
+
+// A window limits the calls that are sent and unanswered, and queues the others in their order of arrival. It refuses a
+// call whose deadline leaves no time for the queue, because a call that is sent too late costs as much as one that
+// succeeds. A nil window admits all.
+type window struct {
+	mu    sync.Mutex
+	free  int
+	queue linked.List // of *queuedCall
+}
+
+type queuedCall struct {
+	since    time.Time
+	latest   time.Time // if set, the call is refused after this time
+	admitted chan bool
+}
+
+func (w *window) tryEnter() bool {
+	if w == nil {
+		return true
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.takeLocked()
+}
+
+func (w *window) takeLocked() bool {
+	if w.free == 0 {
+		return false
+	}
+	w.free--
+	return true
+}
+
+// enter waits for a place. It returns errNoRoom if that would take too much of the time until the deadline, unless that is
+// zero. It returns errInterrupted if one of the contexts ends first, or abort is closed.
+func (w *window) enter(ctx, owner context.Context, abort <-chan struct{}, deadline time.Time) error {
+	now := time.Now()
+	limit := deadline.Sub(now)
+	w.mu.Lock()
+	if w.takeLocked() {
+		w.mu.Unlock()
+		return nil
+	}
+	if oldest := w.queue.Front(); !deadline.IsZero() && oldest != nil && now.Sub(oldest.Value.(*queuedCall).since) > limit/4 {
+		w.mu.Unlock()
+		return errNoRoom
+	}
+	call := &queuedCall{since: now, admitted: make(chan bool, 1)}
+	if !deadline.IsZero() {
+		call.latest = now.Add(limit / 2)
+	}
+	element := w.queue.PushBack(call)
+	w.mu.Unlock()
+
+	select {
+	case admitted := <-call.admitted:
+		if !admitted {
+			return errNoRoom
+		}
+		return nil
+	case <-ctx.Done():
+	case <-owner.Done():
+	case <-abort:
+	}
+	w.mu.Lock()
+	w.queue.Remove(element)
+	w.mu.Unlock()
+	if len(call.admitted) > 0 && <-call.admitted {
+		w.leave()
+	}
+	return errInterrupted
+}
+
+// leave passes a place on to the first call that can still use it.
+func (w *window) leave() {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for w.queue.Len() > 0 {
+		call := w.queue.Remove(w.queue.Front()).(*queuedCall)
+		hasTime := call.latest.IsZero() || time.Now().Before(call.latest)
+		if call.admitted <- hasTime; hasTime {
+			return
+		}
+	}
+	w.free++
+}
