@@ -27,6 +27,11 @@ def rival(wardlock_client: wardlock.Client) -> wardlock.Client:
 
 
 @pytest.fixture
+def wardlock_binary() -> str:
+    return os.environ.get("WARDLOCK_BINARY", "wardlock")
+
+
+@pytest.fixture
 def dead_address() -> Iterator[str]:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))

@@ -63,6 +63,9 @@ class Relay(contextlib.ExitStack):
         self.connections: list[ServerConnection] = []
         self.paths: list[str] = []
         self.abandoned: list[int] = []
+        self.items: list[Any] = []
+        self.passes: Callable[[Any], bool] = lambda _: True
+        """Whether a message with this call reaches the gateway."""
         self._gateway = f"ws{gateway[4:]}/api/v1/socket"
         server = self.enter_context(serve(self._serve, "127.0.0.1", 0, ping_interval=None))
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -75,16 +78,20 @@ class Relay(contextlib.ExitStack):
         def answer() -> None:
             with contextlib.suppress(ConnectionClosed):
                 for message in gateway:
-                    edited = [(self.edit(calls[each["id"]], each), data) for each, data in split(message)]
+                    answers = [(each, data) for each, data in split(message) if each["id"] in calls]
+                    edited = [(self.edit(calls[each["id"]], each), data) for each, data in answers]
                     client.send(join([(each, data) for each, data in edited if each]))
 
         with connect(self._gateway, proxy=None, max_size=None) as gateway, contextlib.suppress(ConnectionClosed):
             threading.Thread(target=answer, daemon=True).start()
             for message in client:
-                for call, _ in split(message):
+                items = [item for item, _ in split(message)]
+                self.items += items
+                for call in items:
                     if "path" in call:
                         calls[call["id"]] = call
                         self.paths.append(call["path"])
-                    else:
+                    elif "abandon" in call:
                         self.abandoned.append(call["id"])
-                gateway.send(message)
+                if all(self.passes(call) for call in items if "path" in call):
+                    gateway.send(message)

@@ -1,13 +1,15 @@
 """The same client from event loops."""
 
 import asyncio
+import contextlib
 import time
+from collections.abc import AsyncIterator
 
 import pytest
 from support import PATIENCE, break_lock, eventually, waiters
 
 import wardlock
-from wardlock import Client
+from wardlock import Client, testing
 
 
 def test_tasks_of_several_loops_exclude_each_other(client: Client, name: str) -> None:
@@ -42,6 +44,48 @@ def test_a_loss_cancels_the_block(client: Client, name: str) -> None:
         assert asyncio.current_task().cancelling() == 0
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_wrapped", [False, True])
+@pytest.mark.parametrize("has_own_tasks", [False, True])
+def test_a_loss_in_a_generator_spares_its_consumer(
+    client: Client, name: str, is_wrapped: bool, has_own_tasks: bool
+) -> None:
+    @contextlib.asynccontextmanager
+    async def wrapped() -> AsyncIterator[wardlock.Lock]:
+        async with client.lock(name) as lock:
+            yield lock
+
+    async def rows() -> AsyncIterator[wardlock.Lock]:
+        async with wrapped() if is_wrapped else client.lock(name) as lock:
+            yield lock
+            await asyncio.sleep(PATIENCE)
+            pytest.fail("the block has continued")
+
+    async def main() -> None:
+        generator, step = rows(), asyncio.ensure_future if has_own_tasks else lambda awaitable: awaitable
+        testing.lose(await step(anext(generator)))
+        await asyncio.sleep(0.1)
+        with pytest.raises(wardlock.LockLost):
+            await step(anext(generator, None))
+        assert asyncio.current_task().cancelling() == 0
+
+    asyncio.run(main())
+
+
+def test_a_loss_cancels_the_block_of_a_context_manager(client: Client, name: str) -> None:
+    @contextlib.asynccontextmanager
+    async def wrapped() -> AsyncIterator[None]:
+        async with client.lock(name, lease=0.5):
+            yield
+
+    async def main() -> None:
+        async with wrapped():
+            await asyncio.sleep(PATIENCE)
+            pytest.fail("the block has continued")
+
+    with pytest.raises(wardlock.LockLost):
+        asyncio.run(main())
 
 
 def test_releasing_inside_the_block_does_not_cancel_it(client: Client, name: str) -> None:

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import pickle
 import ssl
 import subprocess
@@ -19,7 +18,7 @@ from websockets.sync.server import ServerConnection, serve
 
 import wardlock
 from wardlock import Client
-from wardlock._link import Call
+from wardlock._call import Call
 from wardlock.testing import dev_cluster
 
 NO_VALUE = {"status": 404, "body": {"code": "no-such-path"}}
@@ -55,11 +54,11 @@ def test_an_address_without_a_socket() -> None:
         client.lock("a").acquire()
 
 
-def test_certificates(tmp_path: Path) -> None:
+def test_certificates(tmp_path: Path, wardlock_binary: str) -> None:
     ours, theirs = tmp_path / "ours", tmp_path / "theirs"
     for directory in ours, theirs:
-        program = os.environ.get("WARDLOCK_BINARY", "wardlock")
-        subprocess.run([program, "certs", "--dir", directory, "--node", "1=127.0.0.1", "--client"], check=True)
+        arguments = ["certs", "--dir", directory, "--node", "1=127.0.0.1", "--client"]
+        subprocess.run([wardlock_binary, *arguments], check=True)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ours / "ca.pem")
     context.load_cert_chain(ours / "node-1.pem", ours / "node-1.key")
     context.verify_mode = ssl.CERT_REQUIRED
@@ -156,13 +155,13 @@ def test_close_ends_the_thread(wardlock_url: str) -> None:
     ("mistake", "message"),
     [
         (lambda _: Client("wl1:7400"), "is not the URL of a gateway"),
-        (lambda _: Client([]), "is empty"),
         (lambda _: Client(ttl=0.5), "between 1 second and 24 hours"),
         (lambda client: client.lock(""), "must not be empty"),
         (lambda client: client.lock(42), "must be a string"),
         (lambda client: client.lock("a", wait=-1), "wait must be at least 0"),
         (lambda client: client.lock("a", wait="5s"), "wait must be a number of seconds"),
         (lambda client: client.lock("a", mode="shared", permits=2), "takes no mode"),
+        (lambda client: client.lock("a", priority="high"), "priority must be an integer"),
         (lambda client: client.lock("a", mode="read").acquire(), "mode"),
         (lambda client: client.lock("a", metadata={"a": object()}).acquire(), "not JSON serializable"),
         (lambda client: client.lock_all("ab"), "not one string"),
@@ -191,6 +190,5 @@ def test_an_unanswered_registration_is_not_repeated_over_a_successor(client: Cli
     first = client.register("succeeded", "1", "10.0.0.1", 80).acquire()
     first._unanswered.append(Call("PUT", first._path, first._instance, key="never-arrived"))
     with rival.register("succeeded", "1", "10.0.0.2", 80):
-        with pytest.raises(wardlock.LockLost):
-            first.release()
+        first.release()
         assert client.call("GET", first._path)["address"] == "10.0.0.2"

@@ -25,6 +25,7 @@ def silent() -> Iterator[str]:
 @pytest.fixture
 def hosts(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
     """Replace the name service."""
+    monkeypatch.setenv("NO_PROXY", "*")
     table = {name: ["127.0.0.1"] for name in ("127.0.0.1", "localhost", "gateway.test")}
 
     def look_up(name: str, port: int, *_: object) -> list[Any]:
@@ -37,11 +38,11 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
 
 
 def test_only_other_hosts_go_through_a_proxy(
-    wardlock_url: str, dead_address: str, hosts: dict[str, list[str]], monkeypatch: pytest.MonkeyPatch
+    wardlock_url: str, dead_address: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for variable, value in ("http_proxy", dead_address), ("https_proxy", dead_address), ("no_proxy", ""):
+    for variable, value in ("HTTP_PROXY", dead_address), ("NO_PROXY", ""), ("no_proxy", ""):
         monkeypatch.setenv(variable, value)
-    for host in hosts:
+    for host in "127.0.0.1", "localhost":
         with Client(wardlock_url.replace("127.0.0.1", host)) as client:
             assert client.get("absent") is None
     with Client("http://remote.test", ttl=1, timeout=0.2) as client:
@@ -84,8 +85,8 @@ def test_a_wait_ends_in_time_without_a_connection(silent: str) -> None:
         assert time.monotonic() - start < 4.9
 
 
-@pytest.mark.parametrize(("path", "code"), [("sessions", "unavailable"), ("acquire", "outcome-unknown")])
-def test_a_wait_ends_in_time_without_an_answer(relay: Relay, rival: Client, name: str, path: str, code: str) -> None:
+@pytest.mark.parametrize("path", ["sessions", "acquire"])
+def test_a_wait_ends_in_time_without_an_answer(relay: Relay, rival: Client, name: str, path: str) -> None:
     with Client(relay.url, ttl=600) as client:
         if path == "acquire":
             client.lock(f"{name}/first").acquire()
@@ -94,14 +95,14 @@ def test_a_wait_ends_in_time_without_an_answer(relay: Relay, rival: Client, name
         with pytest.raises(wardlock.Error) as failure:
             client.lock(name, wait=0.1).acquire()
         assert time.monotonic() - start < 5.9
-        assert failure.value.code == code
+        assert failure.value.code == "unavailable"
         eventually(lambda: not rival.holders(name))
 
 
 def test_a_change_is_not_sent_again_when_its_key_may_be_forgotten(
     relay: Relay, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wardlock._link.RESEND_LIMIT", 0.2)
+    monkeypatch.setattr("wardlock._call.RESEND_LIMIT", 0.2)
     relay.edit = lambda _, answer: {"id": answer["id"], "status": 504, "body": {"code": "outcome-unknown"}}
     with Client(relay.url) as client, pytest.raises(wardlock.OutcomeUnknown, match="too late"):
         client.put(name, 1)

@@ -47,6 +47,25 @@ def test_the_local_queue_keeps_its_order_and_lets_tries_pass(client: Client, nam
     eventually(lambda: not client._pool._usage)
 
 
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_a_higher_priority_passes_the_local_queue(client: Client, rival: Client, name: str, is_explicit: bool) -> None:
+    locker, order = client.session() if is_explicit else client, []
+
+    async def work(priority: int) -> None:
+        async with locker.lock(name, priority=priority):
+            order.append(priority)
+
+    async def main() -> None:
+        async with rival.lock(name):
+            tasks = asyncio.gather(*map(work, [0] * 30 + [5, 9]))
+            await asyncio.to_thread(eventually, lambda: waiters(rival, name) == (1 if is_explicit else 18))
+            await client.holders.aio(name)
+        await tasks
+
+    asyncio.run(main())
+    assert order[is_explicit:][:2] == [9, 5]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("traffic", ["locks", "renewals"])
 def test_a_wait_outlasts_thousands_of_other_calls(relay: Relay, rival: Client, traffic: str) -> None:

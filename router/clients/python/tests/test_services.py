@@ -127,6 +127,35 @@ def test_a_registration_waits_while_another_client_has_its_id(
         eventually(lambda: [each.port for each in rival.instances(name)] == [80])
 
 
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_a_registration_returns_after_a_rollback(wardlock_url: str, rival: Client, name: str, is_noticed: bool) -> None:
+    with Client(wardlock_url, ttl=3) as client, client.register(name, "1", "web", 80) as old:
+        with rival.register(name, "1", "web", 81):
+            assert not is_noticed or old.wait_jeopardy(PATIENCE)
+        eventually(lambda: [each.port for each in rival.instances(name)] == [80] and old.state == "held")
+
+
+@pytest.mark.parametrize("changes_health", [False, True])
+def test_an_operators_removal_ends_a_registration(
+    wardlock_url: str, rival: Client, name: str, changes_health: bool
+) -> None:
+    with Client(wardlock_url, ttl=3) as client:
+        registration = client.register(name, "1", "web", 80).acquire()
+        rival.call("DELETE", registration._path)
+        if changes_health:
+            with pytest.raises(wardlock.LockLost, match="an operator has removed it"):
+                registration.set_health("warning")
+        assert registration.wait_lost(PATIENCE)
+        assert not rival.instances(name)
+
+
+def test_a_short_registration_waits_only_for_two_calls(relay: Relay, name: str) -> None:
+    relay.edit = lambda call, answer: None if call["method"] == "GET" else answer
+    with Client(relay.url, ttl=600) as client, client.register(name, "1", "web", 80):
+        pass
+    assert [call["method"] for call in relay.items if call.get("path", "").startswith("/services")] == ["PUT", "DELETE"]
+
+
 def count_bytes(relay: Relay) -> list[int]:
     sizes = []
     relay.edit = lambda _, answer: sizes.append(len(json.dumps(answer))) or answer

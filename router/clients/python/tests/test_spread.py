@@ -6,10 +6,10 @@ import logging
 import random
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
-from support import eventually
+from support import Relay, eventually
 from websockets.exceptions import ConnectionClosed
 from websockets.frames import CloseCode
 from websockets.sync.server import ServerConnection, serve
@@ -111,3 +111,29 @@ def test_a_gateway_that_closes_each_socket_is_not_flooded(gateways: Gateways) ->
     with Client(gateways.urls[0], timeout=0.5) as client, pytest.raises(wardlock.Unavailable):
         client.call("GET", "/")
     assert len(gateways.user_agents) <= 1 + (time.monotonic() - start) / 0.01
+
+
+def test_a_client_moves_only_when_it_has_a_connection_that_works(relay: Relay, name: str) -> None:
+    def ask_until(condition: Callable[[], object]) -> None:
+        eventually(lambda: condition() or relay.connections[0].send('[{"id":null,"move":true}]'))
+
+    def drains() -> int:
+        return sum("drain" in item for item in relay.items)
+
+    events = []
+    with Client(relay.url, ttl=600, on_event=events.append) as client, client.lock(name):
+        relay.edit = lambda call, answer: answer | ({"status": 503} if call["path"] == "/readyz" else {})
+        ask_until(lambda: relay.paths.count("/readyz") > 1)
+        assert (drains(), len(client.holders(name))) == (0, 1)
+        relay.edit = lambda _, answer: answer
+        ask_until(drains)
+        opened = len(relay.connections)
+        relay.connections[0].close(PLANNED)
+        assert (len(client.holders(name)), len(relay.connections)) == (1, opened)
+    assert [event.kind for event in events] == ["connected", "waited", "connected", "released"]
+
+
+def test_a_watch_that_the_gateway_ends_goes_on_without_its_consumer(relay: Relay, name: str) -> None:
+    relay.edit = lambda _, answer: answer | ({"more": False} if len(relay.paths) == 1 else {})
+    with Client(relay.url) as client, client.watch(config=name):
+        eventually(lambda: len(relay.paths) == 2)

@@ -161,7 +161,7 @@ def test_an_event_that_has_arrived_is_taken_without_the_io_thread(
 
 
 def test_a_silent_call_is_made_again(relay: Relay, client: Client, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wardlock._link.SILENCE", 0.5)
+    monkeypatch.setattr("wardlock._call.SILENCE", 0.5)
     with Client(relay.url) as watcher, watcher.watch(config=name) as events:
         relay.edit = lambda call, answer: answer if "since=" in call["path"] else None
         client.put(name, 1)

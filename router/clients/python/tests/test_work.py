@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 from support import PATIENCE, eventually, output
 
-from wardlock import Client, Closed, LockLost, NotAcquired, testing
+from wardlock import Client, Closed, LockLost, testing
 
 
 def test_gathered_work_runs_under_the_lock_one_call_at_a_time(client, name):
@@ -64,12 +64,30 @@ def test_the_name_can_depend_on_the_arguments(client, name, caplog):
     assert "literally" in caplog.text
 
 
-def test_waiting_for_oneself_is_logged(client, name, caplog):
-    shared = client.lock(f"{name}/read", mode="shared")
-    with shared, shared, client.lock(name), pytest.raises(NotAcquired):
-        client.lock(name, wait=0.1).acquire()
-    eventually(lambda: f"{name!r}, which it holds itself" in caplog.text)
-    assert caplog.text.count("holds itself") == 1
+@pytest.mark.parametrize("form", ["blocking", "asyncio", "task"])
+def test_a_job_fails_with_its_future(client, name, form):
+    def fail():
+        raise KeyError("the job's own")
+
+    async def start(_):
+        return asyncio.create_task(asyncio.to_thread(fail))
+
+    def run():
+        if form == "blocking":
+            client.once(name, lambda _: pool.submit(fail), at_least=60)
+        else:
+            asyncio.run(client.once.aio(name, start if form == "task" else lambda _: pool.submit(fail), at_least=60))
+
+    with concurrent.futures.ThreadPoolExecutor() as pool, pytest.raises(KeyError, match="the job's own"):
+        run()
+    assert client.call("GET", f"/jobs/{quote(name, safe='')}")["outcome"] == "failed"
+
+
+def test_a_tick_that_a_hanging_run_takes_is_logged(client, rival, name, caplog):
+    def hang(_):
+        eventually(lambda: not rival.once(name, print, at_least=0.1) and "still holds its lock" in caplog.text)
+
+    assert client.once(name, hang, at_least=0.1)
 
 
 def test_a_signal_handler_closes_a_blocking_leader(python, client, name):

@@ -99,10 +99,38 @@ class JobError(Exception):
     """The failure of a job with `fails`."""
 
 
+async def order(client: wardlock.Client, c: Json) -> Json:
+    """Serve one request under a deadline, as a service would."""
+    deadline, start, outcome = c["deadlineMs"] / 1000, time.monotonic(), None
+    try:
+        async with asyncio.timeout(deadline), client.lock(c["name"], wait=0.6 * deadline):
+            await asyncio.sleep(c.get("workMs", 0) / 1000)
+            outcome = "done"
+    except TimeoutError:
+        outcome = outcome or "unavailable"
+    except wardlock.Error as error:
+        outcome = outcome or error.code
+    return {"outcome": outcome, "tookMs": round((time.monotonic() - start) * 1000)}
+
+
+async def lock_nested(client: wardlock.Client, id: int, name: str) -> None:
+    try:
+        async with client.lock(name):
+            pass
+    except wardlock.Error as error:
+        emit(id, event="nested", code=error.code)
+    else:
+        emit(id, event="nested", code="ok")
+
+
 async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
     async def work(_: wardlock.Guard) -> None:
         emit(id, event="began", atMs=time.time_ns() // 1_000_000)
         try:
+            if c.get("spawned"):
+                spawn(lock_nested(client, id, c["nested"]))
+            elif c.get("nested"):
+                await lock_nested(client, id, c["nested"])
             if c.get("closes"):
                 await client.close.aio()
             await asyncio.sleep(c["runMs"] / 1000)
@@ -113,6 +141,8 @@ async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
             raise JobError
 
     match c["op"]:
+        case "order":
+            return await order(client, c)
         case "run":
             await client.lock(c["name"]).run.aio(work)
         case "lead":
@@ -135,6 +165,7 @@ async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
                 permits=c.get("permits"),
                 hierarchy=c.get("hierarchy", False),
                 lease=seconds(c, "leaseMs"),
+                priority=c.get("priority", 0),
             )
             return {"token": (await hold(id, request)).token}
         case "lockAll":
@@ -174,7 +205,8 @@ async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
             result = await client.transact.aio(compare=compare, success=[txn.put(c["path"], c["value"])])
             return {"succeeded": result.succeeded}
         case "register":
-            objects[id] = await client.register(c["service"], c["instance"], c["address"], c["port"]).acquire.aio()
+            health = c.get("health", "passing")
+            await hold(id, client.register(c["service"], c["instance"], c["address"], c["port"], health=health))
         case "instances":
             return {"instances": [instance.id for instance in await client.instances.aio(c["service"])]}
         case "watch":
@@ -187,20 +219,27 @@ async def on_client(client: wardlock.Client, id: int, c: Json) -> Json:
     return {}
 
 
+def connect(c: Json) -> wardlock.Client:
+    try:
+        return wardlock.Client(
+            c.get("addresses"),
+            in_order=c.get("inOrder"),
+            certs=c.get("certs"),
+            token_file=c.get("tokenFile"),
+            client_id=c["clientId"],
+            ttl=c["ttlMs"] / 1000,
+            timeout=60,
+            stop_timeout=c.get("stopTimeoutMs", 10_000) / 1000,
+        )
+    except ValueError as error:
+        raise wardlock.Error(str(error), "invalid") from error
+
+
 async def run(id: int, c: Json) -> Json:
     target: Any = objects.get(c.get("of", -1))
     match c["op"]:
         case "connect":
-            objects[id] = wardlock.Client(
-                c["addresses"],
-                in_order=c.get("inOrder"),
-                certs=c.get("certs"),
-                token_file=c.get("tokenFile"),
-                client_id=c["clientId"],
-                ttl=c["ttlMs"] / 1000,
-                timeout=60,
-                stop_timeout=c.get("stopTimeoutMs", 10_000) / 1000,
-            )
+            objects[id] = connect(c)
         case "cancel":
             if command := commands.get(c["of"]):
                 command.cancel()
@@ -210,6 +249,8 @@ async def run(id: int, c: Json) -> Json:
             await target.renew.aio(seconds(c, "leaseMs"))
         case "proclaim":
             await target.proclaim.aio(c["value"])
+        case "setHealth":
+            await target.set_health.aio(c["health"])
         case "unlock":
             await target.release.aio()
         case "view" if isinstance(target, Audit):

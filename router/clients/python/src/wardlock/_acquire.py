@@ -1,21 +1,23 @@
 """Requests for locks, leaderships and registrations, and their cancellation (rule 6)."""
 
 import asyncio
-import logging
 import math
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextvars import copy_context
 from typing import Any, Literal, cast, overload
 
+from ._call import FAILOVER_TIMEOUT, Call, segment
 from ._clock import Duration, now, seconds
 from ._decorators import Decorator
 from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable, malformed
 from ._functions import Run
 from ._grants import MAX_WAIT, Leadership, Lock, LockSet, lease_end, needs_cancel
 from ._guard import Guard, Names, Root, describe
+from ._holds import Use, Uses
 from ._job import job_path
-from ._link import FAILOVER_TIMEOUT, Call, segment
-from ._pool import Claim, Pool
+from ._link import Link
+from ._pool import STALL, Claim, Pool
 from ._reads import instance_path
 from ._registration import Registration
 from ._report import ClientEvent, log
@@ -23,7 +25,8 @@ from ._runner import Runner, acquiring
 from ._scope import Scope, entering, lifetime, mark_releases, scoped
 from ._session import LiveSession
 from ._types import Health, Mode
-from ._work import caller
+from ._window import overloaded
+from ._work import Caller, caller, current_owner
 
 type Attempt[G: Guard] = Callable[[LiveSession, Claim], Awaitable[G]]
 """Asks for names that are reserved in a session. If it fails, it frees them."""
@@ -44,10 +47,12 @@ class Request[G: Guard]:
         attempt: Attempt[G],
         label: str = "",
         terms: object = None,
-        shares: bool = False,
+        uses: Uses | None = None,
+        priority: int = 0,
     ) -> None:
-        self._label, self._terms, self._shares = label, terms, shares
+        self._label, self._terms, self._priority = label, terms, priority or 0
         self._locker, self._names, self._attempt = locker, frozenset(names or ["an empty set"]), attempt
+        self._uses = dict.fromkeys(self._names, Use()) if uses is None else uses
         self._wait = seconds("wait", wait)
         self._entered: list[tuple[object, G]] = []
 
@@ -62,7 +67,8 @@ class Request[G: Guard]:
         `KeyboardInterrupt`, or cancelling the task, ends the wait at once and leaves nothing held.
 
         Raises:
-            NotAcquired: The `wait` is over.
+            NotAcquired: The `wait` is over, or the caller is inside a block that holds the lock (`already-held`).
+            Unavailable: The cluster has not answered in time, or the client is overloaded.
             LockLost: The explicit session is lost, or the lease had expired when the grant arrived.
         """
         return await self._acquire(self._wait)
@@ -93,7 +99,10 @@ class Request[G: Guard]:
 
     def __enter__(self) -> G:
         alive = lifetime(scope := entering(self))
-        return self._enter(scope, threading.get_ident(), self._runner.call(lambda: self._acquire(self._wait, alive)))
+        pool = self._locker._pool
+        guard = pool.link.runner.call(lambda: self._acquire(self._wait, alive, pool))
+        guard._block_owner = current_owner()
+        return self._enter(scope, threading.get_ident(), guard)
 
     @scoped
     def __exit__(
@@ -103,7 +112,10 @@ class Request[G: Guard]:
 
     async def __aenter__(self) -> G:
         alive = lifetime(scope := entering(self))
-        guard = await self._runner.call_async(lambda: self._acquire(self._wait, alive))
+        pool, wait = self._locker._pool, self._wait
+        if patience := pool.link.acquires.shed():
+            wait -= await self._stay_away(pool.link, patience)
+        guard = await pool.link.runner.call_async(lambda: self._acquire(wait, alive, pool))
         return await self._enter(scope, asyncio.current_task(), guard).__aenter__()
 
     @scoped
@@ -111,6 +123,24 @@ class Request[G: Guard]:
         self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
     ) -> None:
         await Guard.__aexit__(self._leave(_scope, asyncio.current_task()), kind, error, traceback)
+
+    async def _stay_away(self, link: Link, patience: float) -> float:
+        """Keep a task from an overloaded I/O thread, where a call in vain costs as much as one that succeeds.
+
+        A request with a short wait fails. Any other pauses until a timeout such as the other tasks have would be over.
+        Return that pause.
+        """
+        start = now()
+        try:
+            if self._wait <= patience:
+                raise overloaded(self._label)
+            await asyncio.sleep(patience)
+        except BaseException:
+            link.runner.post(link.count_failure)
+            if link.runner.hook:
+                link.runner.emit(ClientEvent("waited", self._label, duration=now() - start), copy_context())
+            raise
+        return patience
 
     def _enter(self, scope: Scope | None, caller: object, guard: G) -> G:
         if scope:
@@ -128,19 +158,18 @@ class Request[G: Guard]:
         self._entered.remove(entry)
         return entry[1]
 
-    async def _acquire(self, wait: float, in_scope: Callable[[], object] | None = None) -> G:
-        pool, start, guard = self._locker._pool, now(), None
+    async def _acquire(self, wait: float, in_scope: Callable[[], object] | None = None, pool: Pool | None = None) -> G:
+        pool, start, guard = pool or self._locker._pool, now(), None
         runner = pool.link.runner
         runner.check()
-        if wait:
-            self._warn_of_nesting(runner)
         try:
-            guard = await self._obtain(pool, wait, start)
-            guard._owner, guard._shares = caller.get()._replace(guards=()), self._shares
+            if wait:
+                runner.holds.check(self._uses, pool.explicit and pool)
+            guard, by = await self._obtain(pool, wait, start), caller.get()
+            guard._owner, guard._uses = Caller(by.thread, by.task, (), by.context), self._uses
             guard._locker, guard._label, guard._in_scope = self._locker, self._label, in_scope
-            if in_scope:
-                runner.holders.update(dict.fromkeys(self._names, guard))
-            else:
+            runner.holds.add(guard)
+            if not in_scope:
                 mark_releases(guard)
             return guard
         finally:
@@ -148,20 +177,13 @@ class Request[G: Guard]:
                 waited = ClientEvent("waited", self._label, duration=now() - start, acquired=guard is not None)
                 runner.emit(waited, caller.get().context)
 
-    def _warn_of_nesting(self, runner: Runner) -> None:
-        for name in self._names:
-            held = None if isinstance(name, Root) else runner.holders.get(name)
-            if held and not held.lost and not (held._shares and self._shares) and caller.get().holds_up(held):
-                runner.log(
-                    logging.WARNING,
-                    "a thread or task waits for %s, which it holds itself: locks are not reentrant",
-                    name,
-                )
-
     async def _obtain(self, pool: Pool, wait: float, start: float) -> G:
+        limit = pool.link.time_limit(wait)
         while True:
-            claim = Claim(self._names, self._terms, not wait, start + wait, start + pool.link.time_limit(wait))
+            claim = Claim(self._names, self._terms, not wait, start + wait, start + limit, self._priority)
             try:
+                if pool.link.acquires.is_too_slow_for(limit):
+                    raise overloaded(f"cannot ask for {describe(self._names)}")
                 session = await pool.reserve(claim)
                 guard = await self._attempt(session, claim)
                 if guard.lost:
@@ -169,28 +191,51 @@ class Request[G: Guard]:
                     raise guard._lost_error()
                 pool.settle(session, self._names)
                 return guard
-            except (NotAcquired, Unavailable, OutcomeUnknown) as error:
-                if isinstance(error, NotAcquired) and claim.is_try and claim.session:
+            except NotAcquired as error:
+                if claim.is_try and claim.session:
                     pool.share_refusal(claim, error)
-                if wait and claim.is_try and (isinstance(error, NotAcquired) or pool.link.connected):
+                if wait and claim.is_try:
                     message = f"other tasks of this process hold or wait for {describe(self._names)}"
                     problem = error.problem and {**error.problem, "code": "wait-timeout"}
                     raise NotAcquired(f"{message} (wait-timeout)", "wait-timeout", problem) from error
-                # The cluster limits a wait, and forgets one behind thousands of other calls of its session.
-                cut_short = error.code == "request-too-old" or (error.code == "wait-timeout" and wait > MAX_WAIT)
-                if not cut_short or now() >= claim.end:
+                if error.code != "wait-timeout" or wait <= MAX_WAIT or now() >= claim.end:  # The cluster limits a wait.
                     raise
+            except OutcomeUnknown as error:
+                if not claim.call:
+                    raise
+                # The cluster forgets a wait behind thousands of other calls of its session.
+                if error.code != "request-too-old" or now() >= claim.end:
+                    _count_failure(pool, claim)
+                    # The request is being cancelled, so its outcome is known.
+                    raise Unavailable(f"{claim.call}: {claim.call.error or pool.link.trouble()}") from error
+            except Unavailable:
+                _count_failure(pool, claim)
+                raise
+            except asyncio.CancelledError:
+                if now() >= start + STALL and not pool.waits_for_holder(claim) and not _is_answered(claim.call):
+                    _count_failure(pool, claim)
+                raise
             except LockLost as error:
                 # The caller has held nothing yet, so the wait can go on in a new session.
                 pool.link.runner.check()
                 if pool.explicit or not (reason := claim.session and claim.session.loss()):
                     raise
                 if now() >= claim.deadline:
+                    _count_failure(pool, claim)
                     raise Unavailable(f"no session has lasted long enough: {reason}") from error
             except Error as error:
                 # The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
                 if error.code != "cancelled" or now() >= claim.deadline:
                     raise
+
+
+def _count_failure(pool: Pool, claim: Claim) -> None:
+    if not (claim.call and claim.call.counted):
+        pool.link.count_failure()
+
+
+def _is_answered(call: Call | None) -> bool:
+    return call is not None and not call.answer.cancelled()
 
 
 async def _ask[G: Guard](
@@ -199,7 +244,8 @@ async def _ask[G: Guard](
     """Send an acquire or a campaign. If it fails, it leaves neither a grant nor a place in the queue behind."""
     given = {name: value for name, value in body.items() if value is not None}
     wait, limit = round(min(claim.wait(), MAX_WAIT), 3), min(claim.deadline - now(), 2 * MAX_WAIT)
-    call = session.numbered(path, {**given, "sessionId": session.id, "wait": wait}, limit, wait)
+    call = claim.call = session.numbered(path, {**given, "sessionId": session.id, "wait": wait}, limit, wait)
+    call.wait, call.asked_at = wait, caller.get().since
     if not wait:
         call.patience = FAILOVER_TIMEOUT
     try:
@@ -208,10 +254,12 @@ async def _ask[G: Guard](
             code = "wait-timeout" if wait else "held"
             raise NotAcquired(f"{call}: the leader is {answer['leaderId']!r} ({code})", code, {**answer, "status": 409})
         guard = make_guard(answer)
+        guard._lock_delay = given.get("lockDelay", 0)
         if "timeout" in given:
             guard._set_lease_end(lease_end(call, answer, given["timeout"]))
     except BaseException as error:
         if needs_cancel(call, error):
+            session.pool.mark_leaving(claim.names)
             session.link.runner.spawn(_withdraw(session, claim.names, call))
         else:
             session.forget(call)
@@ -241,6 +289,8 @@ def _mode(mode: str, permits: int | None) -> Json:
 
 
 def _terms(lease: Duration | None, priority: int, lock_delay: Duration, metadata: Mapping[str, str] | None) -> Json:
+    if priority and not isinstance(priority, int):
+        raise TypeError(f"priority must be an integer, not {priority!r}")
     return {
         "timeout": None if (lease := seconds("lease", lease)) == math.inf else lease,
         "priority": priority or None,
@@ -303,7 +353,8 @@ class Locker:
     ) -> Request[Lock] | Decorator:
         """Request a lock, for `with`, `async with`, `Request.acquire`, `Request.run`, or as a decorator.
 
-        Locks are not reentrant: two threads or tasks exclude each other, and a nested block waits for the outer one.
+        Locks are not reentrant: two threads or tasks exclude each other. A request that would wait for a block around
+        it raises `NotAcquired` at once, with the code `already-held`.
 
         Args:
             name: Any string of up to 1 KiB. For a decorator it can be a function, which gets the arguments of each
@@ -311,7 +362,8 @@ class Locker:
             wait: The maximum time in the queue, after which `NotAcquired` is raised. By default there is no limit.
                 Even without a gateway, the call ends at most 1 second later, or with 0 after 5 seconds.
             mode: `shared` makes it a read lock.
-            permits: Makes it a semaphore with this many holders. All its clients must pass the same number.
+            permits: Makes it a semaphore with this many holders. If requests differ in this number, none of them
+                is ever one of more holders than it has named.
             lease: The lock expires after this time unless you call `Lock.renew`. By default it lasts until you
                 release it or its session ends.
             priority: Higher priorities are served first, and equal ones in order of arrival.
@@ -332,9 +384,13 @@ class Locker:
                 )
 
             names = [f"the lock {name!r}"]
-            if (hierarchy or "intent" in mode) and not self._pool.explicit:
-                names.append(Root(f"the hierarchy {name[: name.find('}') + 1]!r}"))
-            return Request(self, names, wait, attempt, name, (mode, permits, priority, hierarchy), "mode" in body)
+            if hierarchy or "intent" in mode:
+                root = Root(f"the hierarchy {name[: name.find('}') + 1]!r}")
+                names += [] if self._pool.explicit else [root]
+                uses: Uses = {root: Use(mode, name)}
+            else:
+                uses = {names[0]: Use(permits or mode)}
+            return Request(self, names, wait, attempt, name, (mode, permits, priority, hierarchy), uses, priority)
 
         if isinstance(name, str) or not callable(name):
             return request(name)
@@ -382,7 +438,8 @@ class Locker:
             )
 
         label = ",".join(map(str, modes))
-        return Request(self, [f"the lock {name!r}" for name in modes], wait, attempt, label, (locks, priority))
+        uses = {f"the lock {name!r}": Use(mode) for name, mode in modes.items()}
+        return Request(self, uses, wait, attempt, label, (locks, priority), uses, priority)
 
     def campaign(
         self,
@@ -405,7 +462,7 @@ class Locker:
             body = {"candidateId": self._pool.request["clientId"] if candidate is None else candidate, **terms}
             return _ask(session, claim, path, body, lambda grant: Leadership(session, claim.names, name, grant))
 
-        return Request(self, [f"the leadership of {name!r}"], wait, attempt, name)
+        return Request(self, [f"the leadership of {name!r}"], wait, attempt, name, priority=priority)
 
     def register(
         self,
@@ -421,11 +478,8 @@ class Locker:
     ) -> Request[Registration]:
         """Request the registration of a service instance, which replaces any other with the same id.
 
-        If its session is lost, as in a long outage, the client logs a warning and registers it again with its latest
-        health, for as long as that takes. In an explicit `Session` it ends with that session.
-
-        An earlier registration of the id on this client is lost at once. One of another client does not take the id
-        back: from its next change of health or session on, it waits until the later instance is gone.
+        The client keeps the instance listed with its latest health. It registers it again after an outage or a hang,
+        and when another client that has taken the id is gone. `Registration` says how it ends.
         """
         path = instance_path(service, instance)
         tags = [tags] if isinstance(tags, str) else list(tags)
@@ -433,10 +487,10 @@ class Locker:
         body["metadata"] = dict(metadata or {})
 
         async def attempt(session: LiveSession, claim: Claim) -> Registration:
-            registration = Registration(self._pool, session, claim.names, path, body)
+            registration = Registration(self._pool, session, claim.names, service, instance, path, body)
             await registration._open(claim.deadline if claim.is_try else math.inf)
             return registration
 
         names, label = [f"the instance {instance!r} of {service!r}"], f"{service}/{instance}"
         # Only in an explicit session does a later registration wait for an earlier one.
-        return Request(self, names, None, attempt, label, shares=not self._pool.explicit)
+        return Request(self, names, None, attempt, label, uses=None if self._pool.explicit else {})

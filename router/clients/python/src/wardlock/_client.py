@@ -1,37 +1,36 @@
 """The client and its explicit sessions."""
 
+import asyncio
 import inspect
 import os
 import socket
 import ssl
 import sys
-import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
 from . import _reads, _sources, txn
 from ._acquire import Locker
 from ._cache import Cache
+from ._call import Call, new_key, query, segment
 from ._clock import Duration, seconds
-from ._connect import Settings, StrPath
 from ._core import Core
 from ._errors import Error, Json
 from ._follower import EventFollower
 from ._functions import Lead, Once
 from ._job import job_path
-from ._link import Call, Link, query, segment
-from ._order import in_order_by_environment
+from ._link import Link
 from ._pool import Pool
 from ._report import Hook
 from ._runner import Closing, Runner, operation
 from ._session import await_stops
+from ._settings import Settings, StrPath, in_order_by_environment, parse_gateways, variable
 from ._snapshot import Snapshot, ValueFollower, read_paths, read_snapshot
 from ._threads import process
 from ._types import Holder, Instance, Kind, Leader
 from ._values import Entry, encode_put, parse_entry
 from ._watch import Watch
-
-DEFAULT_ADDRESS = "http://127.0.0.1:7400"
+from ._work import RELEASE_PATIENCE, caller
 
 
 class Client(Locker, Closing):
@@ -78,17 +77,13 @@ class Client(Locker, Closing):
     ) -> None:
         if on_event is not None and (not callable(on_event) or inspect.iscoroutinefunction(on_event)):
             raise TypeError(f"on_event must be a plain function, not {on_event!r}")
-        if addresses is None:
-            addresses = os.environ.get("WARDLOCK_SERVER") or DEFAULT_ADDRESS
-        if isinstance(addresses, str):
-            addresses = addresses.split(",")
         if token is not None and token_file is not None:
             raise ValueError("pass token or token_file, not both")
         self._settings = Settings(
-            addresses=[address.strip() for address in addresses if address.strip()],
-            certs=certs or os.environ.get("WARDLOCK_CERTS") or None,
+            gateways=parse_gateways(addresses),
+            certs=certs or variable("WARDLOCK_CERTS"),
             token=token,
-            token_file=token_file or os.environ.get("WARDLOCK_TOKEN_FILE") or None,
+            token_file=token_file or variable("WARDLOCK_TOKEN_FILE"),
             stop_timeout=seconds("stop_timeout", stop_timeout),
             in_order=in_order_by_environment() if in_order is None else in_order,
         )
@@ -168,8 +163,9 @@ class Client(Locker, Closing):
         While another host is about to run the job, `once` waits, and takes the job over if that host ends first. In the
         same way, it leaves the job to the other hosts if it is interrupted or closed before it calls the function.
 
-        The cluster records whether the function has raised an exception, so one that stops early must raise. Access
-        rules must also allow the lock `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
+        The cluster records whether the function has raised an exception, so one that stops early must raise. If it
+        returns a future, `once` waits for that, and raises its exception. Access rules must also allow the lock
+        `NAME:once`. For a coroutine function, write `await client.once.aio(…)`.
         """
         return Once(self)
 
@@ -336,7 +332,7 @@ class Client(Locker, Closing):
         await self._core.close()
 
     async def _change(self, method: str, path: str, body: Json | None = None, *, attaches: bool = False) -> Json:
-        return await self._link.send(Call(method, path, body, key=uuid.uuid4().hex, attaches=attaches))
+        return await self._link.send(Call(method, path, body, key=new_key(), attaches=attaches))
 
 
 class Session(Locker, Closing):
@@ -362,7 +358,8 @@ class Session(Locker, Closing):
             can_wait = not self._pool.waits_for_caller()
             sessions = self._pool.close("the session is closed")
             if can_wait:
-                await await_stops(sessions)
+                patience = RELEASE_PATIENCE if caller.get().has_given_up else None
+                await asyncio.wait([self._runner.spawn(await_stops(sessions))], timeout=patience)
 
 
 def _valid_ttl(ttl: Duration) -> float:

@@ -4,15 +4,16 @@ import asyncio
 import concurrent.futures
 from typing import Any, cast
 
+from ._block import Block
 from ._errors import LockLost
-from ._guard import Guard, _Block
+from ._guard import Guard
 
 
 def hold_for[T](guard: Guard, result: T) -> T:
     """Keep the guard beyond its block if `result` is a future. Then return one that also reports a loss."""
     if not isinstance(result, asyncio.Future | concurrent.futures.Future) or result.done():
         return result
-    guard._deferred, guard._in_scope = True, None
+    guard._deferred, guard._in_scope, guard._block_owner = True, None, None
     if isinstance(result, asyncio.Future):
         return cast(T, _hold_in_loop(guard, result))
     return cast(T, _hold_in_thread(guard, result))
@@ -20,7 +21,7 @@ def hold_for[T](guard: Guard, result: T) -> T:
 
 def _hold_in_loop(guard: Guard, work: asyncio.Future[Any]) -> asyncio.Future[Any]:
     async def hold() -> Any:
-        block = _Block(guard)
+        block = Block(guard)
         try:
             result = await work
         except asyncio.CancelledError as error:

@@ -23,7 +23,10 @@ class Error(Exception):
 
 
 class NotAcquired(Error):
-    """Another client holds the lock, and you did not wait (`held`) or not long enough (`wait-timeout`)."""
+    """Another client holds the lock, and you did not wait (`held`) or not long enough (`wait-timeout`).
+
+    With the code `already-held`, the holder is a block around the request, so waiting could never help.
+    """
 
     code = "held"
 
@@ -47,13 +50,13 @@ class Gap(Error):
 
 
 class Unavailable(Error):
-    """No gateway could be reached, or the cluster could not serve the call. Nothing was changed."""
+    """No gateway could be reached, or the cluster or the client could not serve the call. Nothing was changed."""
 
     code = "unavailable"
 
 
 class OutcomeUnknown(Error):
-    """The time ran out after a change was sent, so it may have been applied. A granted lock is released for you."""
+    """The time ran out after a change was sent, so it may have been applied."""
 
     code = "outcome-unknown"
 

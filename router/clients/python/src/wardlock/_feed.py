@@ -6,9 +6,10 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from ._call import GIVE_UP, SILENCE, Call, query
 from ._clock import now
 from ._errors import Error, Gap, Json, malformed
-from ._link import GIVE_UP, SILENCE, Call, Link, query
+from ._link import Link
 from ._runner import Waiters
 
 MAX_BYTES = 4 << 20
@@ -98,6 +99,12 @@ class Feed:
         return self._bytes < MAX_BYTES
 
     async def _listen(self) -> None:
+        # A gateway ends the call before a planned close, and the consumer may not look for a long time.
+        while await self._call() and self._bytes < MAX_BYTES:
+            pass
+
+    async def _call(self) -> bool:
+        """Make the call once, and return whether it has ended without an error."""
         if (pause := self._last_call + CALL_INTERVAL - now()) > 0:
             await asyncio.sleep(pause)
         self._last_call = now()
@@ -113,6 +120,9 @@ class Feed:
                 self._next, self._unreported = None, gap
         except Exception as error:
             self._keep(Page(self._next or "", error=malformed("GET /watch", error)))
+        else:
+            return True
+        return False
 
     def _keep(self, page: Page) -> None:
         if self._pages or not self.offer(page):

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ._acquire import Locker, Request
 
 
-MIN_BACKOFF, MAX_BACKOFF = 0.05, 2.0
+MIN_BACKOFF, MAX_BACKOFF = 0.05, 1.0
 WARNING_INTERVAL = 60
 """The minimum seconds between two warnings that a candidate cannot campaign."""
 OUTAGES = ("lock-lost", "no-socket", "over-quota", "internal")
@@ -44,12 +44,19 @@ def _finished[T](result: T) -> T:
 
 
 def _awaited[T](result: T) -> T:
-    """Wait for the work behind a future, where the guard cannot be handed on to it."""
-    if isinstance(result, concurrent.futures.Future):
-        concurrent.futures.wait([result])
-    elif isinstance(result, asyncio.Future) and result.cancel():
+    """Wait for the work behind a future, where the guard cannot be handed on to it, and raise its exception."""
+    if isinstance(result, asyncio.Future) and result.cancel():
         raise TypeError("the future would run after the release: use `.aio`")
+    if isinstance(result, asyncio.Future | concurrent.futures.Future):
+        result.result()
     return _finished(result)
+
+
+async def _await_job(work: object) -> None:
+    """Wait for a job's coroutine or future, and also for a future that is its result."""
+    while isinstance(work, concurrent.futures.Future) or inspect.isawaitable(work):
+        work = await (asyncio.wrap_future(work) if isinstance(work, concurrent.futures.Future) else work)
+    _finished(work)
 
 
 class Run[G: Guard]:
@@ -91,7 +98,7 @@ class Once:
                         _awaited(function(lock))
                 finally:
                     with contextlib.suppress(Error):
-                        runner.call(job.reported, cleanup=True)
+                        runner.call(lambda: job.reported(lock), cleanup=True)
         return True
 
     async def aio(
@@ -109,10 +116,10 @@ class Once:
             async with lock:
                 try:
                     with job.running(lock):
-                        _finished(await function(lock))
+                        await _await_job(function(lock))
                 finally:
                     with contextlib.suppress(Error):
-                        await runner.call_async(job.reported, cleanup=True)
+                        await runner.call_async(lambda: job.reported(lock), cleanup=True)
         return True
 
 

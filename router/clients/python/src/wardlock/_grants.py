@@ -8,10 +8,10 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from ._call import Call, segment
 from ._clock import DRIFT, Duration, now, seconds
 from ._errors import Error, Json, OutcomeUnknown, Unavailable
 from ._guard import Guard, Names
-from ._link import Call, segment
 from ._runner import operation
 from ._types import Mode
 
@@ -35,6 +35,8 @@ class Lock(Guard):
         self.token: int = grant["fencingToken"]
         self._id: str = grant["lockId"]
         self._conversion: Call | None = None
+        self._release_after: asyncio.Task[object] | None = None
+        """The wait for the report of its job, which the next run must not overtake."""
 
     @operation
     async def renew(self, lease: Duration | None = None) -> None:
@@ -63,6 +65,9 @@ class Lock(Guard):
         """
         self.check()
         wait = min(seconds("wait", wait), MAX_WAIT)
+        uses = {name: use._replace(mode=mode) for name, use in self._uses.items()}
+        if wait:
+            self._runner.holds.check(uses, self._session.explicit and self._session.pool, converting=self)
         async with self._turn:
             self.check()
             body = {"lockId": self._id, "mode": mode, "wait": wait}
@@ -79,6 +84,7 @@ class Lock(Guard):
             if self._lease is not None and grant["lockId"] != self._id:
                 self._set_lease_end(lease_end(call, grant, self._lease))
             self._adopt(grant)
+            self._uses = uses
         self.check()
 
     @cached_property
@@ -96,6 +102,8 @@ class Lock(Guard):
         return {} if self._conversion else {self.name: self.token}
 
     async def _give_back(self) -> None:
+        if self._release_after:
+            await self._release_after
         if self._conversion:
             with contextlib.suppress(Error):  # The release below reports the same error.
                 self._adopt(await self._session.cancel(self._conversion))
@@ -175,7 +183,7 @@ def needs_cancel(call: Call, error: BaseException) -> bool:
     if isinstance(error, Error) and error.problem and not isinstance(error, Unavailable | OutcomeUnknown):
         # A conflict is the outcome of the request. Any other refusal may concern only its last attempt.
         return call.maybe_applied and error.problem.get("status") != 409
-    return call.first_sent < math.inf
+    return call.maybe_applied or not call.refused
 
 
 async def verify(session: LiveSession, guards: Sequence[Guard]) -> None:

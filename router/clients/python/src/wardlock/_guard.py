@@ -13,12 +13,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Literal, Self
 
+from ._block import Block
 from ._clock import Duration, now, seconds
 from ._errors import Error, Json, LockLost, OutcomeUnknown
+from ._holds import Uses
 from ._report import ClientEvent
-from ._runner import LoopMailbox, Resource, operation, resolve
+from ._runner import Resource, operation, resolve
 from ._scope import Scope, entering, lifetime, scoped
-from ._work import NOBODY
+from ._work import NOBODY, RELEASE_PATIENCE, Caller, Owner, caller, current_owner
 
 if TYPE_CHECKING:
     from ._session import LiveSession
@@ -58,16 +60,20 @@ class Guard(Resource):
         self._lease_end = math.inf
         self._lease_timer: asyncio.TimerHandle | None = None
         self._loss: str | None = None
-        self._released = self._release_called = self._loss_reported = False
+        self._released: bool = False
+        self._release_called = self._loss_reported = False
         self._listeners: list[Callable[[], object]] = []
-        self._block: _Block | None = None
+        self._block: Block | None = None
+        self._block_owner: Owner | None = None
         self._answered: asyncio.Future[None] | None = None
         """Ends the wait of `release`. It costs less than waiting for the task."""
         self._label = ""
         self._locker: object = None
         """Keeps the client from being collected, which would end the session under a holder at work."""
         self._in_scope: Callable[[], object] | None = None
-        self._owner, self._shares = NOBODY, False
+        self._owner = NOBODY
+        self._uses: Uses = {}
+        self._lock_delay = 0.0
         self._has_function = False
         """Whether the client releases it when a function has ended, so that `close` waits for that."""
         self._deferred = False
@@ -116,8 +122,8 @@ class Guard(Resource):
     async def release(self) -> None:
         """Release the lock, resign, or deregister. Releasing twice does no harm.
 
-        This waits for the cluster for at most 5 seconds. After that, or after an interrupt, the release finishes in
-        the background.
+        This waits for the cluster for at most 5 seconds, and only for 50 ms while the caller is being cancelled or is
+        handling a timeout or an interrupt. After that the release finishes in the background.
 
         Raises:
             LockLost: The guard was lost before the release, so your work may have overlapped with the next holder's.
@@ -126,9 +132,13 @@ class Guard(Resource):
             return
         self._release_called, lost = True, self._was_lost()
         if task := self._discard():
-            self._answered = self._runner.loop.create_future()
-            self._session.link.limit_wait(self._answered)
-            await self._answered
+            if not task.done():
+                self._answered = self._runner.loop.create_future()
+                if caller.get().has_given_up:
+                    self._runner.loop.call_later(RELEASE_PATIENCE, resolve, self._answered)
+                else:
+                    self._session.link.limit_wait(self._answered)
+                await self._answered
             if task.done() and not task.cancelled() and task.result() and not lost:
                 self._loss, lost = "the cluster has ended it", True
                 self._lose(self._loss)
@@ -137,6 +147,7 @@ class Guard(Resource):
 
     def __enter__(self) -> Self:
         self._in_scope = lifetime(entering(self)) or self._in_scope
+        self._block_owner = current_owner()
         return self
 
     @scoped
@@ -153,7 +164,7 @@ class Guard(Resource):
 
     async def __aenter__(self) -> Self:
         self._in_scope = lifetime(entering(self)) or self._in_scope
-        self._block = _Block(self)
+        self._block = Block(self)
         return self
 
     @scoped
@@ -179,6 +190,23 @@ class Guard(Resource):
         """Return whether it has ended by anything but its release."""
         return self.lost and self._loss != RELEASED
 
+    def _is_in_block(self) -> bool:
+        return self._block_owner is not None and not self._released and not (self._in_scope and not self._in_scope())
+
+    def _is_held_by(self, caller: Caller) -> bool:
+        return caller.is_inside(self._block_owner) and self._is_in_block() and not self.lost
+
+    def _needs_lost_session(self) -> bool:
+        """Return whether the deletion of its lost session must wait, because the holder may still be at work."""
+        return self._is_in_block()
+
+    def _tick(self, time: float) -> None:
+        """Do what is due. The session calls this at least twice a second."""
+        if time >= self._lease_end:
+            self._lose("its lease has expired")
+        if self._in_scope and not self._in_scope():
+            self._discard()
+
     def _session_loss(self) -> str | None:
         """Return the reason why it is lost with its session, if it is."""
         return self._session.loss()
@@ -196,6 +224,7 @@ class Guard(Resource):
 
     def _lose(self, reason: str) -> None:
         self._loss = self._loss or reason
+        self._runner.holds.remove(self)
         if self._lease_timer:
             self._lease_timer.cancel()
         self._notify()
@@ -242,7 +271,9 @@ class Guard(Resource):
         if self not in self._session.guards:
             return None
         self._session.guards.remove(self)
-        return self._runner.spawn(self._finish_release())
+        if self._session.explicit:
+            self._session.pool.mark_leaving(self._names)
+        return self._runner.spawn(self._finish_release(), eager=True)
 
     async def _finish_release(self) -> bool:
         """Return whether the cluster had already ended the grant."""
@@ -291,26 +322,3 @@ class Guard(Resource):
         if entirely and self in self._session.guards:
             self._session.guards.remove(self)
             self._session.free(self._names)
-
-
-class _Block:
-    """Cancels the task in an `async with` block when the guard is lost, in the way of `asyncio.timeout`."""
-
-    def __init__(self, guard: Guard) -> None:
-        task, mailbox = asyncio.current_task(), LoopMailbox.current()
-        assert task is not None
-        self._guard, self._task = guard, task
-        self._inside, self._interrupted = True, False
-        self._cancelling = task.cancelling()
-        guard._listeners.append(lambda: mailbox.post(self._interrupt))
-        if guard.lost:
-            mailbox.post(self._interrupt)
-
-    def _interrupt(self) -> None:
-        if self._inside and not self._interrupted and self._guard.lost and not self._guard._released:
-            self._interrupted = self._task.cancel()
-
-    def leave(self) -> bool:
-        """Return whether the task was cancelled for the loss, and for no other reason."""
-        self._inside = False
-        return self._interrupted and self._task.uncancel() <= self._cancelling

@@ -2,16 +2,16 @@
 
 import asyncio
 import contextlib
+import logging
 import random
-import uuid
 from collections.abc import Iterator
 from contextvars import Context
 from typing import TYPE_CHECKING
 
+from ._call import GIVE_UP, Call, new_key, segment
 from ._clock import Duration, now, seconds
 from ._errors import Error, Json
 from ._grants import MAX_WAIT, Lock
-from ._link import GIVE_UP, Call, segment
 from ._report import ClientEvent
 from ._runner import INHERITED
 from ._work import caller, working
@@ -77,6 +77,9 @@ class Job:
                 await asyncio.wait([self._report], timeout=GIVE_UP)
             if not self._is_skipped:
                 raise
+            if error.code == "held":
+                message = "the job %r is due, but is skipped because an earlier run still holds its lock (see at_most)"
+                self._runner.log(logging.WARNING, message, self._name)
             self._runner.emit(ClientEvent("skipped", self._name, reason=str(error)), self._context)
             return None
         return lock
@@ -98,10 +101,12 @@ class Job:
                 self._ran = ClientEvent("ran", self._name, outcome=outcome, duration=duration)
             self._end()
 
-    async def reported(self) -> None:
+    async def reported(self, lock: Lock) -> None:
         """Wait for the report, which must precede the release. Without a prompt answer it goes on in the background."""
         if self._report and self._runner.accepts(cleanup=True):
-            await asyncio.wait([self._report], timeout=GIVE_UP)
+            lock._release_after = self._runner.spawn(asyncio.wait([self._report], timeout=GIVE_UP))
+            if not caller.get().has_given_up:
+                await asyncio.wait([lock._release_after])
 
     def _end(self) -> None:
         if self._runner.started and self._runner.closed != INHERITED:
@@ -133,7 +138,7 @@ class Job:
 
     async def _start_run(self, lock: Lock) -> None:
         body = {"lockId": lock._id, "atLeast": self._at_least}
-        call = Call("POST", f"{job_path(self._name)}/start", body, key=uuid.uuid4().hex)
+        call = Call("POST", f"{job_path(self._name)}/start", body, key=new_key())
         try:
             await self._client._pool.link.send(call)
         finally:

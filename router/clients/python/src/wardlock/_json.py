@@ -13,6 +13,7 @@ _VALUE = re.compile(rb'[{,]\s*"value":\s*([\[{]|[-\d][-+.\deE]*)')
 _STEPS = bytes(1 if byte in b"[{" else 255 if byte in b"]}" else 0 for byte in range(256))
 
 encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+_decode = json.JSONDecoder().raw_decode
 
 
 def dump_value(value: object) -> bytes:
@@ -45,7 +46,7 @@ def parse_answers(message: bytes) -> Any:
     Such a value is left in base64 if it is too deep for Python, or has too long an integer.
     """
     try:
-        return json.loads(message.decode())
+        return _decode(message.decode())[0]
     except RecursionError, ValueError:
         pass
     depths = _depths(message)

@@ -24,17 +24,25 @@ class Encoded(NamedTuple):
     size: int = 0
 
 
-def encode_call(call: Json, *, attaches: bool) -> Encoded:
-    """Encode the fields that are not `None`. A call that `attaches` sends its values as bytes, and gets them so."""
-    call = {name: value for name, value in call.items() if value is not None}
-    attached = _Attached()
+def encode_call(method: str, path: str, body: Json | None, key: str | None, *, attaches: bool) -> Encoded:
+    """Encode a call. One that `attaches` sends its values as bytes, and gets them so."""
+    call: Json = {"method": method, "path": path}
+    if key is not None:
+        call["key"] = key
+    values: tuple[bytes, ...] = ()
+    size = 0
     if attaches:
-        if body := call.get("body"):
-            branches = {name: list(map(attached.take, body[name])) for name in _BRANCHES if name in body}
-            call["body"] = attached.take(body) | branches
-        call["attached"] = attached.size
+        if body:
+            attached = _Attached()
+            body = attached.take(body)
+            for name in body.keys() & _BRANCHES:
+                body = {**body, name: list(map(attached.take, body[name]))}
+            values, size = tuple(attached.values), attached.size
+        call["attached"] = size
+    if body is not None:
+        call["body"] = body
     fields = encode(call).encode()[1:]
-    return Encoded(fields, tuple(attached.values), len(fields) + attached.size)
+    return Encoded(fields, values, len(fields) + size)
 
 
 class _Attached:

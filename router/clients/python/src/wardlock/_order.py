@@ -1,6 +1,5 @@
 """The order in which a new connection tries the gateways, and the IP addresses of each."""
 
-import os
 import random
 from collections.abc import Iterable, Sequence
 
@@ -41,11 +40,3 @@ def _shuffled(items: Sequence[str]) -> list[str]:
 def _failed_last(items: Sequence[str], failed: Iterable[str]) -> list[str]:
     ranks = {item: rank for rank, item in enumerate(failed)}
     return sorted(items, key=lambda item: ranks.get(item, -1))
-
-
-def in_order_by_environment() -> bool:
-    """Return the default of the setting `in_order`."""
-    value = os.environ.get("WARDLOCK_SERVER_ORDER", "")
-    if (order := value.strip().lower()) not in ("", "random", "listed"):
-        raise ValueError(f"WARDLOCK_SERVER_ORDER must be 'random' or 'listed', not {value!r}")
-    return order == "listed"

@@ -3,6 +3,8 @@
 At most `MAX_UNANSWERED` acquires of a name are at the cluster, and the others queue here. Only the cluster knows
 whether those wait or are merely in flight, so nothing is refused on a guess: one try may always pass them, and a wait
 that ends in the local queue becomes a try. The refusal of a try also answers the equal tries queued behind it.
+
+A local queue is ordered by priority. A wait whose priority exceeds all that are at the cluster is sent at once.
 """
 
 import asyncio
@@ -14,6 +16,7 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from operator import attrgetter
 
+from ._call import Call
 from ._clock import now
 from ._errors import Closed, Error, Json, LockLost, NotAcquired, Unavailable
 from ._guard import Names, Root, describe
@@ -28,6 +31,8 @@ MAX_STARTS = 64
 
 So a burst queues in the process, where it cannot time out, and a process that is killed takes few jobs with it.
 """
+STALL = 0.1
+"""The time after which a call that is not answered points to an outage."""
 
 _number = attrgetter("number")
 
@@ -44,9 +49,11 @@ class Claim:
     """The end of its wait."""
     deadline: float
     """The time at which it returns, even without an answer."""
+    priority: int = 0
     number: int = 0
     """Its place in the order of arrivals, and later in that of admissions."""
     session: LiveSession | None = None
+    call: Call | None = None
     error: Error | None = None
     queue: OrderedDict[Claim, None] | None = None
     woken: asyncio.Future[None] | None = None
@@ -71,13 +78,20 @@ class _Usage:
     """The state of a name that is in use."""
 
     sessions: int = 0
-    unanswered: int = 0
-    unanswered_tries: int = 0
-    waits: OrderedDict[Claim, None] = field(default_factory=OrderedDict)
-    tries: OrderedDict[Claim, None] = field(default_factory=OrderedDict)
+    unanswered: set[Claim] = field(default_factory=set)
+    queues: dict[tuple[bool, int], OrderedDict[Claim, None]] = field(default_factory=dict)
+    """One for the tries and one for the waits of each priority."""
+    leaving_since: float = math.inf
+    """The time since which a cancel, or a release in an explicit session, has been waiting for the cluster."""
     searched: int = -1
     """Sessions up to this number are not searched again. They are in `spare` once they have freed the name."""
     spare: dict[LiveSession, None] = field(default_factory=dict)
+
+    def queued(self) -> list[Claim]:
+        return [claim for queue in self.queues.values() for claim in queue]
+
+    def has_unanswered_try(self) -> bool:
+        return any(claim.is_try for claim in self.unanswered)
 
 
 class Pool:
@@ -121,11 +135,30 @@ class Pool:
         self._count_answer(session, names)
         self._serve(names)
 
+    def opened(self, session: LiveSession) -> None:
+        """Let the acquires go on that have waited for a session to open."""
+        for claim in session.claims.values():
+            claim.wake()
+        if self.explicit:
+            self._serve(frozenset(session.names))
+
+    def mark_leaving(self, names: Names) -> None:
+        """Record that the names are about to be freed, which only an outage can delay."""
+        for name in names:
+            if usage := self._usage.get(name):
+                usage.leaving_since = min(usage.leaving_since, now())
+
+    def waits_for_holder(self, claim: Claim) -> bool:
+        """Return whether a claim that has no session is queued because its lock is busy, and not for an outage."""
+        usages = [usage for name in claim.names if (usage := self._usage.get(name))]
+        is_stalled = any(now() > usage.leaving_since + STALL for usage in usages)
+        return not (claim.session or claim.is_try or is_stalled) and self.link.connected
+
     def share_refusal(self, refused: Claim, error: NotAcquired) -> None:
         """Refuse the equal tries that were already queued when `refused` was sent."""
         for name in refused.names:
             if usage := self._usage.get(name):
-                for claim in list(usage.tries):
+                for claim in list(usage.queues.get((True, refused.priority), ())):
                     if claim.number < refused.number and (claim.names, claim.terms) == (refused.names, refused.terms):
                         claim.wake(error)
 
@@ -141,6 +174,7 @@ class Pool:
         for name in names:
             usage = self._usage[name]
             usage.sessions -= 1
+            usage.leaving_since = math.inf
             usage.spare[session] = None
         self._serve(names)
 
@@ -153,7 +187,7 @@ class Pool:
         # If no session can be opened, the queues must not find that out in groups of 16.
         hopeless = self.ended or not (session.id or any(other.id for other in self.sessions))
         for name in session.names if hopeless else ():
-            for claim in [*self._usage[name].waits, *self._usage[name].tries]:
+            for claim in self._usage[name].queued():
                 claim.wake(self.ended or error)
         for claim in list(session.claims.values()):
             claim.wake(error)
@@ -174,7 +208,7 @@ class Pool:
         """End all acquires, mark all guards lost, and return the sessions (rule 9)."""
         self.ended = Closed(reason)
         for usage in self._usage.values():
-            for claim in [*usage.waits, *usage.tries]:
+            for claim in usage.queued():
                 claim.wake(self.ended)
         sessions = list(self.sessions)
         for session in sessions:
@@ -192,24 +226,39 @@ class Pool:
             claim.leave_queue()
             claim.is_try, claim.number = True, next(self._numbers)
             self._admit(claim)
+        elif claim.queue is not None and any(self._refuses(self._usage.get(name), claim) for name in claim.names):
+            claim.wake(_held(claim))
         else:
             raise Unavailable(f"cannot ask for {describe(claim.names)}: {self.link.trouble()}")
 
+    def _refuses(self, usage: _Usage | None, claim: Claim) -> bool:
+        """Return whether a try fails without a call, because another task of its explicit session holds or waits."""
+        if not (self.explicit and claim.is_try and usage and usage.sessions) or usage.leaving_since < math.inf:
+            return False
+        is_open = self.link.connected and any(session.id for session in self.sessions)
+        return not usage.unanswered or (is_open and not usage.has_unanswered_try())
+
     def _blocks(self, usage: _Usage, claim: Claim) -> bool:
         if self.explicit:
-            return usage.sessions > 0
-        return usage.unanswered >= MAX_UNANSWERED and (not claim.is_try or usage.unanswered_tries > 0)
+            return usage.sessions > 0 and not self._refuses(usage, claim)
+        if len(usage.unanswered) < MAX_UNANSWERED:
+            return False
+        if claim.is_try:
+            return usage.has_unanswered_try()
+        return any(other.priority >= claim.priority and not other.is_try for other in usage.unanswered)
 
     def _admit(self, claim: Claim) -> None:
         """Give the claim a session, or queue it at the first name that is in its way."""
         for name in claim.names:
             # A root has no queue, or the waiters of one name would hold up those of all others.
-            if (usage := self._usage.get(name)) and self._blocks(usage, claim) and not isinstance(name, Root):
-                if self.explicit and claim.is_try:
-                    claim.wake(NotAcquired(f"other tasks of this process hold or wait for {name} (held)"))
-                else:
-                    claim.queue = usage.tries if claim.is_try else usage.waits
-                    claim.queue[claim] = None
+            if (usage := self._usage.get(name)) is None or isinstance(name, Root):
+                continue
+            if self._refuses(usage, claim):
+                claim.wake(_held(claim))
+                return
+            if self._blocks(usage, claim):
+                claim.queue = usage.queues.setdefault((claim.is_try, claim.priority), OrderedDict())
+                claim.queue[claim] = None
                 return
         session = claim.session = self._find(claim.names)
         session.names |= claim.names
@@ -218,8 +267,7 @@ class Pool:
         for name in claim.names:
             usage = self._usage.get(name) or self._usage.setdefault(name, _Usage())
             usage.sessions += 1
-            usage.unanswered += 1
-            usage.unanswered_tries += claim.is_try
+            usage.unanswered.add(claim)
         if claim.woken:
             claim.wake()
 
@@ -251,18 +299,22 @@ class Pool:
         if claim := session.claims.pop(names, None):
             for name in names:
                 usage = self._usage[name]
-                usage.unanswered -= 1
-                usage.unanswered_tries -= claim.is_try
+                usage.unanswered.remove(claim)
+                usage.leaving_since = math.inf
 
     def _serve(self, names: Names) -> None:
         for name in names:
             usage = self._usage[name]
-            while usage.waits or usage.tries:
-                heads = [next(iter(queue)) for queue in (usage.waits, usage.tries) if queue]
+            while usage.queues:
+                heads = [next(iter(queue)) for queue in usage.queues.values() if queue]
                 if not (ready := [claim for claim in heads if not self._blocks(usage, claim)]):
                     break
-                claim = min(ready, key=_number)
+                claim = min(ready, key=lambda each: (-each.priority, each.number))
                 claim.leave_queue()
                 self._admit(claim)
             if not usage.sessions:
                 del self._usage[name]
+
+
+def _held(claim: Claim) -> NotAcquired:
+    return NotAcquired(f"other tasks of this process hold or wait for {describe(claim.names)} (held)")

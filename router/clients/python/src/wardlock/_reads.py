@@ -2,8 +2,9 @@
 
 from typing import Any
 
+from ._call import Call, query, segment
 from ._errors import Error, Json
-from ._link import Call, Link, query, segment
+from ._link import Link
 from ._types import Holder, Instance, parse_holders, parse_instance
 
 PAGE = 1000

@@ -5,8 +5,8 @@ out while the application's event loop is blocked, and one implementation serves
 written as a coroutine for the I/O thread, and `operation` gives it a blocking and an awaitable form.
 
 # Invariants
-1. An operation always runs up to its first `await`, even if its caller is interrupted. A release relies on that.
-2. If the caller is interrupted, the operation is cancelled, or its result is discarded.
+1. A cleanup always runs up to its first `await`, even if its caller is interrupted. A release relies on that.
+2. If the caller is interrupted, the operation is skipped or cancelled, or its result is discarded.
 3. Once the runner is closed, no operation suspends: it returns or raises `Closed`. The exception is a cleanup, such as
    a release, for as long as the I/O thread runs.
 4. The way in takes no lock, and no thread waits for an operation that needs this thread.
@@ -27,14 +27,14 @@ from typing import TYPE_CHECKING, Any, Concatenate, Protocol, Self, cast, overlo
 
 from ._clock import now
 from ._errors import Closed, Error
+from ._holds import Holds
 from ._loop import Loop
 from ._report import ClientEvent, Hook, Reporter, log
 from ._streams import POLL, wait_for_room
 from ._threads import Callback, Mailbox, local, new_lock, new_signal, process, start_thread
-from ._work import Caller, caller, inside
+from ._work import Caller, caller, has_given_up, inside, thread_owner
 
 if TYPE_CHECKING:
-    from ._guard import Guard
     from ._registration import InstanceId
     from ._session import LiveSession
 
@@ -81,17 +81,18 @@ class Runner:
         self.close_reason: str | None = None
         self.started = self._stopped = self._threadless = False
         self._process = process()
-        self._parts: list[tuple[Loop, Mailbox, Reporter, Reporter]] = []
+        self._parts: list[tuple[Loop, Reporter, Reporter]] = []
         self._running = new_lock()
         self._last_loss: ClientEvent | None = None
         self._delivered_loss: ClientEvent | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self.closed_sessions: set[LiveSession] = set()
         """The sessions that are closed and have not ended yet. The thread runs until they have."""
-        self.holders: weakref.WeakValueDictionary[str, Guard] = weakref.WeakValueDictionary()
-        """The guard of the latest block for each name."""
+        self.holds = Holds()
         self.instances: weakref.WeakValueDictionary[str, InstanceId] = weakref.WeakValueDictionary()
         """The ids that registrations use, by path."""
+        self.watch_tokens: dict[str, asyncio.Task[str | None]] = {}
+        """The latest reads of the watch tokens that registrations need, by service."""
 
     @property
     def closed(self) -> str | None:
@@ -117,7 +118,7 @@ class Runner:
             self.detach(work)
             return cast(T, None)
         wait, notify = new_signal()
-        job = _Job(self, work, notify)
+        job = _Job(self, work, notify, cleanup=cleanup)
         try:
             if self._submit(job, cleanup=cleanup):
                 while self._threadless and not job.done:
@@ -135,7 +136,7 @@ class Runner:
         """Run `work` in the I/O thread, and wait for it without blocking the caller's event loop."""
         mailbox = LoopMailbox.current()
         done = mailbox.loop.create_future()
-        job = _Job(self, work, lambda: mailbox.post(lambda: resolve(done)), id(asyncio.current_task()))
+        job = _Job(self, work, lambda: mailbox.post(lambda: resolve(done)), asyncio.current_task(), cleanup=cleanup)
         try:
             if self._submit(job, cleanup=cleanup):
                 if self._threadless:
@@ -153,11 +154,11 @@ class Runner:
     def post(self, callback: Callback) -> None:
         if not self.started:
             self._start()
-        self._mailbox.post(callback)
+        self.loop.mailbox.post(callback)
 
-    def spawn[T](self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, coroutine: Coroutine[Any, Any, T], *, eager: bool = False) -> asyncio.Task[T]:
         """Start a background task in the I/O thread. It is cancelled when the runner stops."""
-        task = self.loop.create_task(coroutine)
+        task = asyncio.Task(coroutine, loop=self.loop, eager_start=eager)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
@@ -230,8 +231,8 @@ class Runner:
         """Start the thread. If several callers do so at once, the first parts and the first thread win."""
         loop = Loop()
         loop.set_exception_handler(lambda _, c: self.log(logging.ERROR, "%s", c["message"], error=c.get("exception")))
-        self._parts.append((loop, LoopMailbox(loop), Reporter("wardlock-log"), Reporter("wardlock-events")))
-        self.loop, self._mailbox, self._logs, self._events = self._parts[0]
+        self._parts.append((loop, Reporter("wardlock-log"), Reporter("wardlock-events")))
+        self.loop, self._logs, self._events = self._parts[0]
         if loop is not self.loop:
             loop.close()
         try:
@@ -264,8 +265,8 @@ class Runner:
             self._running.release()
 
     async def _finish(self) -> None:
-        while self._mailbox.callbacks:
-            self._mailbox.drain()
+        while self.loop.mailbox.callbacks:
+            self.loop.mailbox.drain()
         for task in self._tasks:
             task.cancel()
         if tasks := asyncio.all_tasks() - {asyncio.current_task()}:
@@ -275,24 +276,38 @@ class Runner:
 class _Job[T]:
     """One call of an operation."""
 
-    __slots__ = ("_caller", "_error", "_notify", "_result", "_runner", "_work", "done", "started", "submitted", "task")
     _result: T
+    _error: BaseException | None = None
+    task: asyncio.Task[None] | None = None
+    submitted = started = done = _is_abandoned = False
 
     def __init__(
-        self, runner: Runner, work: Callable[[], Coroutine[Any, Any, T]], notify: Callback, task: int | None = None
+        self,
+        runner: Runner,
+        work: Callable[[], Coroutine[Any, Any, T]],
+        notify: Callback,
+        task: asyncio.Task[Any] | None = None,
+        *,
+        cleanup: bool = False,
     ) -> None:
-        self._caller = Caller(threading.get_ident(), task, inside.get(), copy_context() if runner.hook else None)
-        self._runner, self._work, self._notify = runner, work, notify
-        self.submitted = self.started = self.done = False
-        self.task: asyncio.Task[None] | None = None
-        self._error: BaseException | None = None
+        self._caller = Caller(
+            threading.get_ident(),
+            None if task is None else id(task),
+            inside.get(),
+            copy_context() if runner.hook else None,
+            thread_owner.get(),
+            cleanup and has_given_up(task),
+            now(),
+        )
+        self._runner, self._work, self._notify, self._is_cleanup = runner, work, notify, cleanup
 
     def start(self) -> None:
         self.started = True
-        self.task = asyncio.Task(self._run(), loop=self._runner.loop, eager_start=True)  # It keeps invariant 1.
+        if self._is_cleanup or not self._is_abandoned:
+            self.task = asyncio.Task(self._run(), loop=self._runner.loop, eager_start=True)  # It keeps invariant 1.
 
     def abandon(self) -> None:
-        runner = self._runner
+        runner, self._is_abandoned = self._runner, True
         if runner.started and not self._error and runner.accepts(cleanup=True):
             runner.post(self._cancel)
 

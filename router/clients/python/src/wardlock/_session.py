@@ -12,16 +12,15 @@ import copy
 import logging
 import math
 import random
-import uuid
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from ._call import FAILOVER_TIMEOUT, GIVE_UP, Call, new_key
 from ._clock import DRIFT, POLL, now
 from ._errors import Closed, Error, Json, LockLost, malformed
 from ._grants import verify
 from ._guard import Guard, Names
-from ._link import FAILOVER_TIMEOUT, GIVE_UP, Call
 from ._report import ClientEvent
 
 if TYPE_CHECKING:
@@ -32,6 +31,8 @@ MAX_LOAD = 3000
 
 The cluster allows 10,000 names, and remembers 4,096 calls. Each name needs one more call, for its release.
 """
+LOST_POLL = 0.05
+"""The interval at which a lost session looks whether it may be deleted."""
 
 
 class LiveSession:
@@ -59,7 +60,7 @@ class LiveSession:
         self._deleting: asyncio.Task[None] | None = None
         self._calls: set[Call] = set()
         self._in_jeopardy = False
-        self._pool = pool
+        self.pool = pool
         self._loss: str | None = None
         self._seq = 0
         self._unanswered: OrderedDict[int, None] = OrderedDict()
@@ -118,7 +119,7 @@ class LiveSession:
             except Error as error:
                 if error.code not in ("session-ended", "unknown-session"):
                     raise
-                self.lose("its session has ended")
+                self.lose("its session has ended", exists=False)
             finally:
                 self._calls.remove(call)
         self.link.runner.check()
@@ -142,7 +143,7 @@ class LiveSession:
             self.forget(call)
 
     def free(self, names: Names) -> None:
-        self._pool.free(self, names)
+        self.pool.free(self, names)
 
     def retire(self, error: Error) -> None:
         """Handle a release or a cancel that has failed for good."""
@@ -150,15 +151,17 @@ class LiveSession:
             self.link.runner.log(logging.WARNING, "%s; the session %s is closed once it is idle", error, self.id)
             self.retired = True
 
-    def lose(self, reason: str, error: Error | None = None) -> None:
-        """Stop keeping the session alive. It is left to expire, so that the lock delays of its locks apply."""
+    def lose(self, reason: str, error: Error | None = None, *, exists: bool = True) -> None:
+        """Stop keeping the session alive. If it still `exists` in the cluster, it is deleted in the background."""
         reason = self._loss = self._loss or reason
+        if exists and self.id and not (self._deleting or self.over.is_set()):
+            self.link.runner.spawn(self._delete_when_unused(self.guards.copy()))
         while self.guards:
             self.guards.pop()._lose_session(reason)
-        error = self._pool.ended or error or LockLost(f"the call was given up: {reason}")
+        error = self.pool.ended or error or LockLost(f"the call was given up: {reason}")
         for call in self._calls:
             call.fail(copy.copy(error))
-        self._pool.remove(self, error)
+        self.pool.remove(self, error)
         if not self._deleting:
             self.over.set()
 
@@ -206,15 +209,25 @@ class LiveSession:
         await _poll(lambda: len(self.names) <= sum(len(guard._names) for guard in self.guards), GIVE_UP)
 
     async def _delete(self) -> None:
-        call = Call("DELETE", f"/sessions/{self.id}", limit=min(GIVE_UP, self.link.timeout), paced=False)
-        call.outlives_close = True
         if self.id:
-            with contextlib.suppress(Error):  # The session expires anyway.
-                await self.link.send(call)
+            await asyncio.wait([self.link.runner.spawn(self._send_delete())], timeout=min(GIVE_UP, self.link.timeout))
         self.over.set()
 
+    async def _delete_when_unused(self, guards: set[Guard]) -> None:
+        """After an outage the cluster gives each session a new TTL, for which the client would queue behind itself."""
+        # A deletion counts as a release, and would cut a lock delay short.
+        await asyncio.sleep(max((guard._lock_delay for guard in guards), default=0))
+        while self.working or (guards := {guard for guard in guards if guard._needs_lost_session()}):  # noqa: ASYNC110
+            await asyncio.sleep(LOST_POLL)
+        await self._send_delete()
+
+    async def _send_delete(self) -> None:
+        call = Call("DELETE", f"/sessions/{self.id}", limit=math.inf, paced=False, outlives_close=True)
+        with contextlib.suppress(Error):  # The session expires anyway.
+            await self.link.send(call)
+
     async def _open(self) -> None:
-        call = Call("POST", "/sessions", self._pool.request, key=uuid.uuid4().hex, harmless=True, urgent=True)
+        call = Call("POST", "/sessions", self.pool.request, key=new_key(), harmless=True, urgent=True)
         call.patience = FAILOVER_TIMEOUT
         try:
             self.id = (await self.send(call))["sessionId"]
@@ -222,8 +235,7 @@ class LiveSession:
             self.lose("its session could not be opened", malformed(call, error))
         else:
             self._extend(call.first_sent)
-            for claim in self.claims.values():
-                claim.wake()
+            self.pool.opened(self)
 
     def _extend(self, sent: float) -> None:
         if not self._death():
@@ -235,8 +247,8 @@ class LiveSession:
         time, spawn = now(), self.link.runner.spawn
         if self._timer:
             self._timer.cancel()
-        if time - max(due, self._pool.warned_at) > self.ttl / 6:
-            self._pool.warned_at = time
+        if time - max(due, self.pool.warned_at) > self.ttl / 6:
+            self.pool.warned_at = time
             self.link.runner.log(
                 logging.WARNING,
                 "keep-alives were delayed by %.1f s of a TTL of %g s: the process was paused, or a call held the GIL",
@@ -261,10 +273,8 @@ class LiveSession:
         return bool(self.names or self.explicit) or not (self.retired or time > self.last_used + self.ttl)
 
     def _check_guards(self, time: float) -> None:
-        for guard in [each for each in self.guards if time >= each._lease_end]:
-            guard._lose("its lease has expired")
-        for guard in [each for each in self.guards if each._in_scope and not each._in_scope()]:
-            guard._discard()
+        for guard in list(self.guards):
+            guard._tick(time)
         before, self._in_jeopardy = self._in_jeopardy, time >= self.jeopardy()
         if self._in_jeopardy and not before:
             for guard in self.guards:
@@ -286,7 +296,7 @@ class LiveSession:
             if not self._death():  # One bad answer does not end the session: its deadline does.
                 self.link.runner.log(logging.WARNING, "a keep-alive has failed: %s", error)
                 self.link.runner.emit(ClientEvent("retry", code=error.code))
-                self._next_keep_alive = now() + self.ttl / 20
+                self._next_keep_alive = now() + min(self.ttl / 20, 1)
                 self._tick(now())
         else:
             self._extend(call.last_sent)

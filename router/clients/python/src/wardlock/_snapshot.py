@@ -4,8 +4,9 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from operator import itemgetter
 
+from ._call import GIVE_UP, Call, query
 from ._errors import AuthError, Json
-from ._link import GIVE_UP, Call, Link, query
+from ._link import Link
 from ._table import Table
 from ._values import Entry, Stored, new_entry
 

@@ -13,6 +13,7 @@ from websockets.frames import DATA_OPCODES, Frame
 from websockets.protocol import Event, State
 
 from ._frame import write_frame
+from ._loop import Loop
 
 CLOSE_TIMEOUT = 0.2
 READ_BYTES = 256 << 10
@@ -21,9 +22,11 @@ READ_BYTES = 256 << 10
 class Connection(ClientConnection, asyncio.BufferedProtocol):
     """A WebSocket that asks for the next message when it can write, and hands over each message as it arrives."""
 
+    loop: Loop
+
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.host = ""
+        self.address = self.host = ""
         self.received = 0
         """The number of bytes."""
         self.on_message: Callable[[bytes], object] = lambda _: None
@@ -35,10 +38,10 @@ class Connection(ClientConnection, asyncio.BufferedProtocol):
         self._will_write = False
 
     def write_soon(self) -> None:
-        """Write in the loop's next turn, so that the calls of this turn share a message."""
+        """Write when the calls of this turn are ready, so that they share a message."""
         if not self._will_write:
             self._will_write = True
-            self.loop.call_soon(self._write)
+            self.loop.call_after_batch(self._write)
 
     def _write(self) -> None:
         self._will_write = False

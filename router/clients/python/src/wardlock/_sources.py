@@ -9,8 +9,9 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from . import _reads
+from ._call import Call, query
 from ._errors import Json
-from ._link import Call, Link, query
+from ._link import Link
 from ._types import Holder, Instance, Kind, parse_holders, parse_instance
 
 LISTED_HOLDERS = 8

@@ -1,7 +1,6 @@
 """A real cluster with one node for your tests, which starts in less than a second, and a way to lose a lock."""
 
 import contextlib
-import os
 import shutil
 import subprocess
 import tempfile
@@ -9,6 +8,7 @@ import threading
 from collections.abc import Iterator
 
 from ._guard import Guard
+from ._settings import variable
 
 __all__ = ["dev_cluster", "lose"]
 
@@ -25,10 +25,10 @@ def dev_cluster(*, timeout: float = 60) -> Iterator[str]:
     Raises:
         RuntimeError: The program is missing, has failed, or was not ready within `timeout` seconds.
     """
-    if url := os.environ.get("WARDLOCK_TEST_SERVER"):
+    if url := variable("WARDLOCK_TEST_SERVER"):
         yield url
         return
-    name = os.environ.get("WARDLOCK_BINARY") or "wardlock"
+    name = variable("WARDLOCK_BINARY") or "wardlock"
     if (program := shutil.which(name)) is None:
         raise RuntimeError(f"cannot find the program {name!r}: add wardlock to PATH, or set WARDLOCK_BINARY")
     command = [program, "dev", "--nodes", "1", "--listen-http", "127.0.0.1:0", "--exit-with-stdin"]

@@ -1,0 +1,185 @@
+"""Callers with deadlines, in an outage and under overload."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+from support import PATIENCE, Relay, eventually
+
+import wardlock
+from wardlock import Client
+
+UNAVAILABLE = {"status": 503, "body": {"code": "unavailable"}}
+
+
+@pytest.fixture
+def relayed(relay: Relay) -> Iterator[Client]:
+    """Give a client behind the relay, with an open session."""
+    with Client(relay.url, ttl=600) as client:
+        client.lock("warm-up").acquire().release()
+        relay.items.clear()
+        yield client
+        relay.edit, relay.passes = lambda _, answer: answer, lambda _: True
+
+
+@pytest.fixture
+def narrow_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let one acquire at a time be unanswered."""
+    monkeypatch.setattr("wardlock._link.MAX_ACQUIRE_BYTES", 1)
+    monkeypatch.setattr("wardlock._window.WAIT_STAY", PATIENCE)
+
+
+def acquires(relay: Relay) -> list[Any]:
+    return [item for item in relay.items if item.get("path", "").endswith("/acquire")]
+
+
+def reported(relay: Relay) -> int:
+    return sum(item.get("failed", 0) for item in relay.items)
+
+
+@pytest.mark.parametrize("form", ["block", "finally", "session", "once"])
+def test_a_release_keeps_the_deadline(relay: Relay, relayed: Client, rival: Client, name: str, form: str) -> None:
+    async def work(timeout: asyncio.Timeout) -> None:
+        relay.edit = lambda *_: None
+        timeout.reschedule(0)
+        times.append(time.monotonic())
+        await asyncio.sleep(PATIENCE)
+
+    async def main() -> None:
+        async with asyncio.timeout(None) as timeout:
+            if form == "once":
+                await relayed.once.aio(name, lambda _: work(timeout), at_least=60)
+            elif form == "finally":
+                lock = await relayed.lock(name).acquire.aio()
+                try:
+                    await work(timeout)
+                finally:
+                    await lock.release.aio()
+            else:
+                manager = relayed.session() if form == "session" else contextlib.nullcontext(relayed)
+                async with manager as locker, locker.lock(name):
+                    await work(timeout)
+
+    times = []
+    with pytest.raises(TimeoutError):
+        asyncio.run(main())
+    assert time.monotonic() - times[0] < 4
+    relay.edit = lambda _, answer: answer
+    relay.connections[0].close()
+    eventually(lambda: not rival.holders(name))
+    if form == "once":
+        assert rival.call("GET", f"/jobs/{quote(name, safe='')}")["outcome"] == "failed"
+
+
+def test_a_blocking_release_does_not_delay_a_timeout(relay: Relay, relayed: Client, name: str) -> None:
+    def work() -> None:
+        with relayed.lock(name):
+            relay.edit = lambda *_: None
+            raise TimeoutError(time.monotonic())
+
+    with pytest.raises(TimeoutError) as failure:
+        work()
+    assert time.monotonic() - failure.value.args[0] < 4
+
+
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_an_outage_is_no_busy_lock_and_each_failure_is_counted_once(
+    relay: Relay, relayed: Client, name: str, is_explicit: bool
+) -> None:
+    async def main() -> list[object]:
+        request = locker.lock(name, wait=0.3)
+        return await asyncio.gather(*(request.acquire.aio() for _ in range(40)), return_exceptions=True)
+
+    locker = relayed.session() if is_explicit else relayed
+    relay.passes = lambda call: call["method"] == "DELETE"
+    assert {type(error) for error in asyncio.run(main())} == {wardlock.Unavailable}
+    sent = [call for call in acquires(relay) if "cancel" not in call["body"]]
+    eventually(lambda: reported(relay) == 40 - len(sent))
+    assert all(call["id"] in relay.abandoned and 0.1 <= call["timeout"] < 1 for call in sent)
+
+
+def test_a_refused_acquire_gets_no_cancel(relay: Relay, relayed: Client, name: str) -> None:
+    relay.edit = lambda _, answer: answer | UNAVAILABLE | {"retryAfterMs": 1000 * PATIENCE}
+    with pytest.raises(wardlock.Unavailable):
+        relayed.lock(name, wait=2).acquire()
+    relay.edit = lambda _, answer: answer
+    relayed.holders(name)
+    assert len(acquires(relay)) == 1
+
+
+def test_a_lost_session_is_deleted_when_its_block_has_ended(relay: Relay, rival: Client, name: str) -> None:
+    def work() -> None:
+        with client.lock(name) as lock:
+            relay.edit = lambda call, answer: answer | (UNAVAILABLE if call["path"].startswith("/sessions/") else {})
+            assert lock.wait_lost(PATIENCE)
+            time.sleep(0.2)
+            assert not deletions()
+
+    def deletions() -> list[Any]:
+        return [item for item in relay.items if item.get("method") == "DELETE"]
+
+    with Client(relay.url, ttl=3, timeout=2) as client:
+        with pytest.raises(wardlock.LockLost):
+            work()
+        eventually(lambda: not rival.holders(name) and len(deletions()) > 1)
+
+
+@pytest.mark.usefixtures("narrow_window")
+def test_a_call_without_a_chance_is_refused_unsent(relay: Relay, relayed: Client, name: str) -> None:
+    relay.passes = lambda call: call["method"] == "DELETE"
+    with ThreadPoolExecutor() as pool:
+        waits = [pool.submit(relayed.lock(f"{name}/{index}", wait=PATIENCE).acquire) for index in range(2)]
+        eventually(lambda: relayed._link.acquires.is_too_slow_for(1))
+        with pytest.raises(wardlock.Unavailable, match="overloaded"):
+            relayed.lock(name, wait=0.1).acquire()
+        assert len(acquires(relay)) == 1
+        assert not any(wait.done() for wait in waits)
+        relayed.close()
+
+
+@pytest.mark.usefixtures("narrow_window")
+def test_the_newest_call_goes_first_once_callers_give_up(
+    relay: Relay, relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        first, impatient, old, new = (
+            asyncio.create_task(relayed.lock(f"{name}/{label}").acquire.aio()) for label in "abcd"
+        )
+        await asyncio.sleep(0)
+        await relayed.holders.aio(name)
+        await asyncio.sleep(0.05)
+        impatient.cancel()
+        first.cancel()
+        for lock in await asyncio.gather(old, new):
+            await lock.release.aio()
+
+    monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
+    relay.edit = lambda call, answer: None if "%2Fa/" in call["path"] and "cancel" not in call["body"] else answer
+    asyncio.run(main())
+    assert [call["path"].split("/")[2][-1] for call in acquires(relay) if "cancel" not in call["body"]] == [*"adc"]
+
+
+@pytest.mark.usefixtures("narrow_window")
+def test_tasks_are_refused_at_once_while_others_give_up_in_the_queue(
+    relay: Relay, relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        tasks = [asyncio.create_task(relayed.lock(f"{name}/{index}").acquire.aio()) for index in range(3)]
+        await asyncio.to_thread(eventually, lambda: len(relayed._link.acquires._queue) == 2)
+        await asyncio.sleep(0.05)
+        tasks[1].cancel()
+        await asyncio.to_thread(eventually, relayed._link.acquires.shed)
+        with pytest.raises(wardlock.Unavailable, match="overloaded"):
+            async with relayed.lock(name, wait=0.03):
+                pass
+        await asyncio.to_thread(eventually, lambda: reported(relay) >= 1)
+        assert not tasks[2].done()
+
+    monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
+    relay.passes = lambda call: call["method"] == "DELETE"
+    asyncio.run(main())
