@@ -1,26 +1,33 @@
 import { within } from "./abort.js";
+import type { AcquireState, CallOptions, Reply } from "./call.js";
 import { findError, hasCode, WardlockError } from "./errors.js";
 import { captureContext } from "./events.js";
 import { type Guard, PERSISTENT } from "./guard.js";
+import { checkNotHeld, type Hold } from "./holds.js";
 import type { Demand, Pool, Slot } from "./pool.js";
 import { checkDuration, duration, now } from "./time.js";
-import { type CallOptions, GIVE_UP, type Reply } from "./transport.js";
+import { GIVE_UP } from "./transport.js";
 
 /** @internal The longest wait of one request. It is below the limits of the API and of `setTimeout`. */
 export const MAX_WAIT = 24 * 24 * 3600 * 1000;
 /** @internal The time after the end of a wait in which the cluster's answer is still awaited. */
 export const ANSWER_GRACE = 900;
+/** A caller that has had no service for this long, and then aborts, has met an outage or an overload. */
+const MIN_STALL = 100;
 
 /** The limits of a wait for a lock or a leadership. */
 export interface WaitOptions {
-  /** Ends the wait at once, and leaves the queue. It has no effect on what has been granted. */
+  /**
+   * Ends the wait at once, and leaves the queue. It does not end what has been granted, but you then wait at most 50 ms
+   * for the release, which finishes in the background.
+   */
   signal?: AbortSignal;
   /**
    * The maximum wait in milliseconds, after which the call fails with `wait-timeout`. With 0 it fails with `held`
    * instead of waiting. By default there is no limit.
    *
-   * If the cluster does not respond, the call fails with `unavailable` or `outcome-unknown` at most a second later, or
-   * with 0 after 5 seconds. It leaves nothing held.
+   * If the cluster does not respond, the call fails with `unavailable` at most a second later, or with 0 after 5
+   * seconds. It leaves nothing held.
    */
   wait?: number;
 }
@@ -29,6 +36,8 @@ export interface WaitOptions {
 export interface Claim<Grant, G extends Guard> extends Demand {
   /** The name in events. */
   name: string;
+  holds: readonly Hold[];
+  lockDelay?: number;
   path: string;
   body: object;
   /** Turns the response into a guard, or throws if it is a refusal. */
@@ -56,20 +65,26 @@ export async function acquire<Grant, G extends Guard>(
   const grace = wait === 0 ? GIVE_UP : ANSWER_GRACE;
   const waitLeft = () => (Number.isFinite(end) ? Math.min(end - now(), MAX_WAIT) : MAX_WAIT);
   const timeLeft = () => Math.max(waitLeft() + grace, 0);
+  const state: AcquireState = { wait, mayBeApplied: false, isCounted: false };
+  /** This is unset while the acquire queues for its names. */
+  let reservedAt: number | undefined;
   let guard: G | undefined;
   try {
+    if (wait > 0) checkNotHeld(pool, claim.holds);
+    if (wait > 0 && signal && !signal.aborted) pool.transport.throwIfShedding(start);
     while (!guard) {
       const outlastsRequest = waitLeft() === MAX_WAIT;
+      reservedAt = undefined;
       const slot = await pool.reserve(claim, waitLeft(), timeLeft(), signal);
       if (!slot && outlastsRequest) continue;
       if (!slot) throw notGranted(wait, `others hold or wait for ${claim.names.join(", ")}`);
+      reservedAt = now();
       if (!slot.session.id) await opened(slot, { signal, timeout: timeLeft() });
       try {
         // A wait that is used up still asks once, and its refusal is a timeout.
-        const asked = wait === 0 ? 0 : Math.max(waitLeft(), 1);
-        guard = await request(slot, claim, asked, { signal, timeout: timeLeft() });
+        state.wait = wait === 0 ? 0 : Math.max(waitLeft(), 1);
+        guard = await request(slot, claim, state, { signal, timeout: timeLeft() });
       } catch (error) {
-        // The client undoes whatever an aborted request has done, so its outcome is not unknown.
         signal?.throwIfAborted();
         if (hasCode(error, "closed")) throw error;
         // The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
@@ -81,9 +96,17 @@ export async function acquire<Grant, G extends Guard>(
     }
     return guard;
   } catch (error) {
-    if (signal?.aborted || !hasCode(error, "unavailable")) throw error;
+    if (signal?.aborted) {
+      const hadNoService =
+        now() - (reservedAt ?? start) >= MIN_STALL && (reservedAt !== undefined || pool.isStalled(claim));
+      if (hadNoService && !state.isCounted) pool.transport.reportFailure();
+      throw error;
+    }
+    if (!hasCode(error, "unavailable")) throw error;
     // If the time has run out for a reason on the caller's side, that reason is the error.
-    throw findError(error.cause, "tls", "no-socket", "unauthenticated", "credential-expired", "access-denied") ?? error;
+    const own = findError(error.cause, "tls", "no-socket", "unauthenticated", "credential-expired", "access-denied");
+    if (!own && !state.isCounted) pool.transport.reportFailure();
+    throw own ?? error;
   } finally {
     const acquired = Boolean(guard);
     pool.transport.report?.({ kind: "waited", name: claim.name, duration: now() - start, acquired }, captureContext());
@@ -104,29 +127,49 @@ export async function opened({ session, free }: Slot, limits: CallOptions): Prom
 async function request<Grant, G extends Guard>(
   slot: Slot,
   claim: Claim<Grant, G>,
-  wait: number,
+  state: AcquireState,
   { signal, timeout }: CallOptions,
 ): Promise<G> {
   const { session } = slot;
   const { path } = claim;
+  const { wait } = state;
   const { seq, low } = session.number();
   // V8 is slow to add properties after a spread.
   const body = { sessionId: session.id, wait: duration(wait), seq, low, ...claim.body };
-  const finish = () => {
+  const finish = (isAnswered: boolean) => {
     session.forget(body.seq);
-    slot.free();
+    slot.free(isAnswered);
   };
+  state.mayBeApplied = false;
   let guard: G;
   try {
-    const reply = await session.send<Grant>({ method: "POST", path, body, signal, timeout, waits: wait > 0 });
+    const reply = await session.send<Grant>({
+      method: "POST",
+      path,
+      body,
+      signal,
+      timeout,
+      waits: wait > 0,
+      acquire: state,
+    });
     guard = claim.guard(slot, reply, wait);
+    guard.holds = claim.holds;
+    guard.lockDelay = claim.lockDelay ?? 0;
     session.forget(body.seq);
     slot.answered();
   } catch (error) {
     if (!signal?.aborted && hasCode(error, "held", "wait-timeout")) slot.refused();
-    // Rule 6: the request may be in the queue, granted, or still on its way.
-    if (isRefusal(error)) finish();
-    else session.send({ method: "POST", path, body: { ...body, cancel: true }, ...PERSISTENT }).then(finish, finish);
+    if (!signal?.aborted && hasCode(error, "unavailable")) slot.stall(0);
+    // The reason of a signal can be any error, so it proves nothing about this request.
+    const isRefused = error !== signal?.reason && isRefusal(error);
+    if (isRefused || !state.mayBeApplied) finish(isRefused);
+    else {
+      // Rule 6: the request may be in the queue, granted, or still on its way.
+      slot.stall(MIN_STALL);
+      const onEnd = () => finish(true);
+      const cancel = { method: "POST", path, body: { ...body, cancel: true }, cancels: true, ...PERSISTENT } as const;
+      session.send(cancel).then(onEnd, onEnd);
+    }
     throw error;
   }
   // Rule 3: a grant that is lost on arrival is released.

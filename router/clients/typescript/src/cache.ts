@@ -1,4 +1,5 @@
 import { abortable, within } from "./abort.js";
+import type { CallOptions } from "./call.js";
 import type { Wardlock } from "./client.js";
 import { Deferred } from "./deferred.js";
 import { hasCode } from "./errors.js";
@@ -7,7 +8,7 @@ import { checkOptions } from "./options.js";
 import { LOAD_TIMEOUT } from "./snapshots.js";
 import { type CacheEntries, feeds } from "./sources.js";
 import { checkDuration, keepingProcess, now, randomBetween, sleep } from "./time.js";
-import type { CallOptions, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 /**
  * A local view of the values, locks or services under a prefix. Reading it makes no call, and works during an outage.

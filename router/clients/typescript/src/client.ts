@@ -1,9 +1,11 @@
 import { abortable, onAbort } from "./abort.js";
 import { Cache } from "./cache.js";
+import type { CallOptions, Method } from "./call.js";
 import { Config } from "./config.js";
 import { Elections } from "./elections.js";
 import { warnIfInUse } from "./ending.js";
 import { WardlockError } from "./errors.js";
+import { Tokens } from "./inspector.js";
 import { Locks } from "./locks.js";
 import { checkOptions } from "./options.js";
 import { Pool } from "./pool.js";
@@ -13,7 +15,7 @@ import type { LiveSession } from "./session.js";
 import { type ClientOptions, Settings } from "./settings.js";
 import type { CacheEntries } from "./sources.js";
 import { checkDuration } from "./time.js";
-import { type CallOptions, type Method, Transport } from "./transport.js";
+import { Transport } from "./transport.js";
 import { Watch, type WatchOptions } from "./watch.js";
 
 /**
@@ -36,7 +38,7 @@ export class Wardlock implements AsyncDisposable {
   readonly #settings: Settings;
   readonly #transport: Transport;
   readonly #pools = new Set<Pool>();
-  readonly #registrations: Registrations = new Map();
+  readonly #registrations: Registrations;
   #closing: Promise<void> | undefined;
 
   /**
@@ -46,6 +48,7 @@ export class Wardlock implements AsyncDisposable {
   constructor(addresses?: string | readonly string[], options: ClientOptions = {}) {
     this.#settings = new Settings(addresses, options);
     this.#transport = new Transport(this.#settings);
+    this.#registrations = { current: new Map(), tokens: new Tokens(this.#transport) };
     const pool = new Pool(this.#transport, this.#settings, "shared");
     this.#pools.add(pool);
     this.locks = new Locks(pool);

@@ -1,4 +1,5 @@
 import { Attachments } from "./attached.js";
+import type { CallOptions } from "./call.js";
 import { Leadership } from "./elections.js";
 import { ignore } from "./errors.js";
 import type { Listing } from "./lists.js";
@@ -6,7 +7,7 @@ import type { Lock } from "./locks.js";
 import { CALL_OPTIONS, checkOptions } from "./options.js";
 import { route, withQuery } from "./paths.js";
 import { readListing, readSnapshot } from "./snapshots.js";
-import type { CallOptions, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import { type Content, decode, type Encoded, encodeComparison, encodePut, type Value } from "./values.js";
 
 /** The current version of a configuration path. */

@@ -11,14 +11,17 @@ const PROMPT = { ping: 2, drop: 6 };
 /** Waits are silent by nature, and a ping queues behind a large message, so both get more time. */
 const PATIENT = { ping: 8, drop: 16 };
 const LARGE_LENGTH = 2 ** 14;
-/** The close code of a gateway that shuts down, or that asks its clients to spread out anew. */
+/** The close code of a gateway that shuts down, or that has drained a socket. */
 const GOING_AWAY = 1001;
 
-/** Gets the calls that are in flight, and whether the gateway has closed the socket on purpose. */
-type BreakListener<Call> = (inFlight: Call[], goingAway: boolean) => void;
-
-/** Gets an answer with its attached bytes. */
-type AnswerListener<Call> = (call: Call, answer: Answer, attached: Buffer) => void;
+export interface Listener<Call> {
+  /** Gets an answer with its attached bytes. */
+  onAnswer(call: Call, answer: Answer, attached: Buffer): void;
+  /** Hears that the gateway asks the client to move to a new socket. */
+  onMove(): void;
+  /** Gets the calls that are in flight, and whether the gateway has closed the socket on purpose. */
+  onBreak(inFlight: Call[], goingAway: boolean): void;
+}
 
 /** An answer to a call. */
 export interface Answer {
@@ -30,6 +33,8 @@ export interface Answer {
   retryAfterMs?: number;
   /** The number of its attached bytes. */
   attached?: number;
+  /** This is no answer, but a request to move. */
+  move?: boolean;
 }
 
 /** Stands in for an answer that makes no sense, so that only its own call is retried. */
@@ -43,8 +48,7 @@ const MALFORMED: Answer = {
 export class Connection<Call> {
   readonly #socket: WebSocket;
   readonly #inFlight = new Map<number, Call>();
-  readonly #onAnswer: AnswerListener<Call>;
-  readonly #onBreak: BreakListener<Call>;
+  readonly #listener: Listener<Call>;
   readonly #heartbeat: NodeJS.Timeout;
   #outbox: string[] = [];
   #outboxValues: Buffer[] = [];
@@ -55,10 +59,9 @@ export class Connection<Call> {
   #unanswered = 0;
   #broken = false;
 
-  constructor(socket: WebSocket, onAnswer: AnswerListener<Call>, onBreak: BreakListener<Call>) {
+  constructor(socket: WebSocket, listener: Listener<Call>) {
     this.#socket = socket;
-    this.#onAnswer = onAnswer;
-    this.#onBreak = onBreak;
+    this.#listener = listener;
     this.#heartbeat = setInterval(() => this.#beat(), HEARTBEAT_INTERVAL).unref();
     socket.on("close", (code) => this.drop(code === GOING_AWAY));
     socket.on("pong", () => this.#onLife());
@@ -71,6 +74,11 @@ export class Connection<Call> {
     this.#inFlight.set(id, call);
     this.#write(`{"id":${id},${json.slice(1)}`, attached);
     return id;
+  }
+
+  /** Sends an item that gets no answer. */
+  tell(item: { drain: true } | { failed: number }): void {
+    this.#write(JSON.stringify({ id: ++this.#lastId, ...item }));
   }
 
   /** Drops the answers to a call. With `abandon`, the gateway also stops working on it. */
@@ -87,7 +95,7 @@ export class Connection<Call> {
     this.#socket.terminate();
     const inFlight = [...this.#inFlight.values()];
     this.#inFlight.clear();
-    this.#onBreak(inFlight, goingAway);
+    this.#listener.onBreak(inFlight, goingAway);
   }
 
   #read(json: string, bytes: Buffer): void {
@@ -101,12 +109,13 @@ export class Connection<Call> {
     for (const answer of answers) {
       const start = end;
       end += answer?.attached ?? 0;
+      if (answer?.move && !this.#broken) this.#listener.onMove();
       const id = answer?.id ?? 0;
       const call = this.#inFlight.get(id);
       if (!call) continue;
       const isSound = answer.status > 0 && answer.body;
       if (!isSound || !answer.more) this.forget(id, answer.more === true);
-      this.#onAnswer(call, isSound ? answer : MALFORMED, end > start ? bytes.subarray(start, end) : NO_BYTES);
+      this.#listener.onAnswer(call, isSound ? answer : MALFORMED, end > start ? bytes.subarray(start, end) : NO_BYTES);
     }
   }
 
@@ -145,7 +154,8 @@ export class Connection<Call> {
   }
 }
 
-function parseAnswers(text: string): Answer[] | undefined {
+/** Returns nothing if the text is no JSON array. */
+export function parseAnswers(text: string): Answer[] | undefined {
   try {
     const answers = JSON.parse(text);
     return Array.isArray(answers) ? answers : undefined;

@@ -1,12 +1,12 @@
 import { onAbort, pause } from "./abort.js";
 import { acquire, notGranted, type WaitOptions } from "./acquire.js";
+import type { CallOptions } from "./call.js";
 import { hasCode, ignore, messageOf } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
 import { checkOptions, WARNING_INTERVAL, warnEachTime } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
-import { backoff, now } from "./time.js";
-import type { CallOptions } from "./transport.js";
+import { backoff, MAX_BACKOFF, now } from "./time.js";
 import { eagerly, runGuarded } from "./work.js";
 
 const LEAD_OPTIONS = ["signal", "candidate", "priority", "metadata"];
@@ -14,7 +14,6 @@ const LEAD_OPTIONS = ["signal", "candidate", "priority", "metadata"];
 const TRANSIENT = ["unavailable", "outcome-unknown", "lock-lost", "disk-full", "over-quota", "internal", "no-socket"];
 /** Before the first term, these are more likely a wrong setting than an outage. */
 const REFUSALS = ["tls", "unauthenticated", "credential-expired"];
-const MAX_BACKOFF = 2000;
 
 /** The options of a campaign. */
 export interface CampaignOptions extends WaitOptions {
@@ -103,9 +102,10 @@ export class Elections {
   async campaign(name: string, options: CampaignOptions = {}): Promise<Leadership> {
     checkOptions("elections.campaign", options, [...LEAD_OPTIONS, "wait"]);
     const { candidate = this.#pool.clientId, priority, metadata } = options;
-    return acquire<Outcome, Leadership>(this.#pool, options, {
+    const leadership = await acquire<Outcome, Leadership>(this.#pool, options, {
       name,
       names: [`election ${name}`],
+      holds: [{ kind: "election", name, mode: "exclusive" }],
       priority,
       path: route`/leader/election/${name}`,
       body: { candidateId: candidate, priority, metadata },
@@ -114,6 +114,7 @@ export class Elections {
         throw notGranted(wait, `${body.leaderId ?? "another candidate"} leads ${JSON.stringify(name)}`);
       },
     });
+    return leadership.limitPromptRelease(options.signal);
   }
 
   /**
@@ -145,7 +146,7 @@ export class Elections {
       const leadership = await this.campaign(name, { signal, candidate, priority, metadata }).catch(tolerate);
       if (leadership) {
         const unsubscribe = onAbort(signal, () => leadership.stop("it was aborted"));
-        const term = runGuarded(leadership, () => signal?.aborted || eagerly(callback(leadership)));
+        const term = runGuarded(leadership, () => signal?.aborted || eagerly(callback(leadership)), signal);
         await term.then(unsubscribe, unsubscribe);
         if (!leadership.interrupted && !signal?.aborted) return term;
         retried = [...TRANSIENT, ...REFUSALS];

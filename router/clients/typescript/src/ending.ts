@@ -12,7 +12,7 @@ import { GIVE_UP } from "./transport.js";
 
 export class Ending {
   readonly session: LiveSession;
-  /** Resolves when the session is lost, or its deletion is answered. */
+  /** Resolves when the session is lost, or its deletion is answered or overdue. */
   readonly ended: Promise<void>;
   /** The guards that were held at the close, and are not released yet. */
   readonly #kept: Set<Guard>;
@@ -32,6 +32,10 @@ export class Ending {
   /** Whether a callback or a guard keeps the session alive. */
   get isInUse(): boolean {
     return !this.session.life.aborted && (this.session.work.isRunning || this.#kept.size > 0);
+  }
+
+  get kept(): Iterable<Guard> {
+    return this.#kept;
   }
 
   keeps(guard: Guard): boolean {

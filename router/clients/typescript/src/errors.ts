@@ -7,6 +7,7 @@ import { format } from "node:util";
 export type ErrorCode =
   | "held"
   | "wait-timeout"
+  | "already-held"
   | "lock-lost"
   | "unavailable"
   | "outcome-unknown"

@@ -4,13 +4,14 @@
  * @module
  */
 
+import type { CallOptions } from "./call.js";
 import type { Deferred } from "./deferred.js";
 import { hasCode } from "./errors.js";
 import { freeze } from "./json.js";
 import { type Filter, Pages } from "./pages.js";
 import type { Source } from "./sources.js";
 import { now } from "./time.js";
-import type { CallOptions, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 /** Names with their entries. `undefined` means that a name has none. */
 export type Changes<T> = [name: string, entry: T | Deferred<T> | undefined][];

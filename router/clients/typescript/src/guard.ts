@@ -1,11 +1,15 @@
 import type { AsyncResource } from "node:async_hooks";
 import { EventEmitter } from "node:events";
+import { onAbort } from "./abort.js";
+import type { Request } from "./call.js";
 import { hasCode, ignore, WardlockError } from "./errors.js";
 import { type ClientEvent, captureContext } from "./events.js";
+import type { Hold } from "./holds.js";
+import { checkOptions } from "./options.js";
 import type { Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
-import { clearTimeout, now, POLL_INTERVAL, setTimeout } from "./time.js";
-import { GIVE_UP, type Request } from "./transport.js";
+import { clearTimeout, now, POLL_INTERVAL, setTimeout, sleep } from "./time.js";
+import { GIVE_UP, type Transport } from "./transport.js";
 import type { Work } from "./work.js";
 
 /**
@@ -13,10 +17,15 @@ import type { Work } from "./work.js";
  *
  * - `held`: it is yours.
  * - `jeopardy`: it is yours, but the cluster has not responded for half of the session's TTL. Get ready to stop. A
- *   registration stays in this state while the client registers it again.
+ *   registration is also in this state while it is not listed, until the client has registered it again.
  * - `lost`: another client may have it, or you have released it. This state is final.
  */
 export type GuardState = "held" | "jeopardy" | "lost";
+
+/** The time for which a release is still awaited after its caller has given up. */
+const RELEASE_GRACE = 50;
+/** A signal that has aborted longer before the release was meant only for the wait. */
+const MAX_ABORT_AGE = 1000;
 
 /** @internal */
 export const BROKEN = "an operator broke it, or the cluster ended it";
@@ -37,6 +46,10 @@ export const PERSISTENT = {
 export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }> implements AsyncDisposable {
   /** @internal */
   protected session: LiveSession;
+  /** @internal */
+  holds: readonly Hold[] = [];
+  /** @internal */
+  lockDelay = 0;
   #slot: Slot;
   readonly #name: string;
   readonly #description: string;
@@ -49,6 +62,10 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** Most guards are never asked for their signal, and a controller is costly. */
   #controller: AbortController | undefined;
   #ending: Promise<boolean> | undefined;
+  /** The signal that limits the wait for the release. */
+  #deadline: AbortSignal | undefined;
+  #abortedAt = Number.POSITIVE_INFINITY;
+  #unsubscribe: (() => void) | undefined;
   #released = false;
   #interrupted = false;
 
@@ -93,21 +110,20 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
    * Releases what the guard holds. If the cluster does not confirm that within 5 seconds, this resolves, and the client
    * keeps trying in the background. Releasing again does nothing.
    *
+   * It also resolves 50 ms after `signal` has aborted. The default is the signal with which you have asked for the
+   * guard, unless that has aborted more than a second ago.
+   *
    * @throws {@link WardlockError} `lock-lost` if the guard was lost before, so your work may not have been protected.
    */
-  async release(): Promise<void> {
+  async release(options?: { signal?: AbortSignal }): Promise<void> {
+    checkOptions("release", options, ["signal"]);
     if (this.#released) return;
     this.#released = true;
     const wasLost = this.state === "lost";
     if (!wasLost) this.#report({ kind: "released", name: this.#name, duration: now() - this.#acquiredAt });
     this.stop("it was released");
-    const wasHeld = await new Promise<boolean>((resolve) => {
-      const timer = setTimeout(resolve, GIVE_UP, true);
-      void this.end().then((confirmed) => {
-        clearTimeout(timer);
-        resolve(confirmed);
-      });
-    });
+    const signal = options?.signal ?? (now() - this.#abortedAt > MAX_ABORT_AGE ? undefined : this.#deadline);
+    const wasHeld = await confirmation(this.end(), signal);
     this.session.ending?.onReleased(this);
     if (wasLost) throw this.#error();
     if (wasHeld) return;
@@ -132,6 +148,37 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** @internal */
   get work(): Work {
     return this.session.work;
+  }
+
+  /** @internal */
+  get transport(): Transport {
+    return this.session.transport;
+  }
+
+  /** @internal */
+  isIn(session: LiveSession | undefined): boolean {
+    return this.session === session;
+  }
+
+  /** @internal Has a signal limit the wait for the release, however long before that it aborts. */
+  limitRelease(signal: AbortSignal | undefined): void {
+    this.#unsubscribe?.();
+    this.#deadline = signal;
+  }
+
+  /** @internal Like {@link limitRelease}, for a guard that may be kept long after the request that has made it. */
+  limitPromptRelease(signal: AbortSignal | undefined): this {
+    this.#deadline = signal;
+    if (signal?.aborted) this.#abortedAt = now();
+    this.#unsubscribe = onAbort(signal, () => {
+      this.#abortedAt = now();
+    });
+    return this;
+  }
+
+  /** @internal Returns what the deletion of its lost session must wait for. A deletion would skip the lock delay. */
+  beforeDeletion(): Promise<unknown> | undefined {
+    return this.lockDelay > 0 ? sleep(this.lockDelay) : undefined;
   }
 
   /** @internal Whether a close must leave the grant in place until it is released. */
@@ -236,12 +283,13 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   /** @internal Gives up the grant once, and tells whether it may have lasted until then. */
   end(): Promise<boolean> {
     clearTimeout(this.#timer);
+    this.#unsubscribe?.();
     this.#ending ??= this.#giveBackSurely()
       .then(
         () => true,
-        (error) => !hasCode(error, "expired", "no-such-instance", "foreign-instance"),
+        (error) => !hasCode(error, "expired"),
       )
-      .finally(this.#slot.free);
+      .finally(() => this.#slot.free(true));
     return this.#ending;
   }
 
@@ -268,4 +316,21 @@ export abstract class Guard extends EventEmitter<{ jeopardy: []; recovered: [] }
   #error(because = this.#lostBecause): WardlockError {
     return new WardlockError("lock-lost", `${this.#description} is lost: ${because}`);
   }
+}
+
+/** Waits for the result of a release. One that is still open when the caller has no more time counts as confirmed. */
+function confirmation(release: Promise<boolean>, signal: AbortSignal | undefined): Promise<boolean> {
+  return new Promise((resolve) => {
+    const finish = (wasHeld: boolean) => {
+      clearTimeout(timer);
+      unsubscribe();
+      resolve(wasHeld);
+    };
+    let timer = setTimeout(finish, signal?.aborted ? RELEASE_GRACE : GIVE_UP, true);
+    const unsubscribe = onAbort(signal, () => {
+      clearTimeout(timer);
+      timer = setTimeout(finish, RELEASE_GRACE, true);
+    });
+    void release.then(finish);
+  });
 }

@@ -8,6 +8,7 @@
 
 export type { WaitOptions } from "./acquire.js";
 export type { Cache } from "./cache.js";
+export type { CallOptions, Method } from "./call.js";
 export { type Session, type SessionOptions, Wardlock } from "./client.js";
 export type {
   Comparison,
@@ -31,6 +32,5 @@ export type { Registration } from "./registration.js";
 export type { Health, Instance, InstanceSpec, Services } from "./services.js";
 export type { ClientOptions } from "./settings.js";
 export type { CacheEntries } from "./sources.js";
-export type { CallOptions, Method } from "./transport.js";
 export type { Content, Value } from "./values.js";
 export type { Kind, Watch, WatchEvent, WatchOptions } from "./watch.js";

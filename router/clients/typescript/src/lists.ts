@@ -1,6 +1,7 @@
+import type { CallOptions } from "./call.js";
 import { withQuery } from "./paths.js";
 import { countDown } from "./time.js";
-import type { CallOptions, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 /** A complete list. */
 export interface Listing<T> {

@@ -1,7 +1,9 @@
 import { onAbort, within } from "./abort.js";
 import { ANSWER_GRACE, acquire, type Claim, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
+import type { CallOptions } from "./call.js";
 import { ignore, WardlockError } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
+import type { Hold } from "./holds.js";
 import { Jobs, type OnceOptions } from "./jobs.js";
 import { type Listing, list } from "./lists.js";
 import { checkOptions } from "./options.js";
@@ -9,7 +11,7 @@ import { route } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
 import type { Fence, LiveSession } from "./session.js";
 import { afterReading, checkDuration, countDown, duration, lessDrift, now } from "./time.js";
-import { type CallOptions, GIVE_UP } from "./transport.js";
+import { GIVE_UP } from "./transport.js";
 import { runGuarded } from "./work.js";
 
 const MIN_LEASE = 100;
@@ -34,7 +36,10 @@ export type LockMode =
 export interface LockOptions extends WaitOptions {
   /** By default `exclusive`, or `semaphore` if there are `permits`. */
   mode?: LockMode;
-  /** The number of holders that a semaphore may have. All its clients must give the same number. */
+  /**
+   * The number of holders that a semaphore may have. If its clients give different numbers, a request is granted
+   * only while it keeps within its own number and those of all holders.
+   */
   permits?: number;
   /** The lock expires after this many milliseconds unless you renew it. By default it lasts as long as its session. */
   lease?: number;
@@ -88,7 +93,7 @@ export class Lock extends Guard {
   constructor(slot: Slot, name: string, grant: Grant, options: LockOptions) {
     super(slot, name, `the lock ${JSON.stringify(name)}`);
     this.name = name;
-    this.#mode = options.mode ?? (options.permits ? "semaphore" : "exclusive");
+    this.#mode = modeOf(options);
     this.#lease = options.lease;
     this.#lockId = grant.lockId;
     this.#fence = { name, fencingToken: grant.fencingToken };
@@ -191,6 +196,7 @@ export class Lock extends Guard {
         throw signal.aborted ? signal.reason : error;
       });
       this.#mode = mode;
+      this.holds = this.holds.map((hold) => ({ ...hold, mode }));
       this.#lockId = grant.lockId;
       this.#fence = { name: this.name, fencingToken: grant.fencingToken };
     } finally {
@@ -241,11 +247,25 @@ export class LockSet extends Guard {
   }
 }
 
+function modeOf({ mode, permits }: LockOptions): LockMode {
+  return mode ?? (permits ? "semaphore" : "exclusive");
+}
+
+function holdOf(name: string, options: LockOptions): Hold {
+  const { mode, permits, hierarchy } = options;
+  return { kind: "lock", name, mode: modeOf(options), permits, hierarchy: hierarchy || mode?.includes("intent") };
+}
+
 function breakLock(session: LiveSession, name: string, lockId: string): Promise<unknown> {
   return session.send({ method: "POST", path: route`/locks/${name}/break`, body: { lockId, reason: "test" } });
 }
 
-/** Distributed locks, in the shape of the Web Locks API. Locks are not reentrant: a task can wait for itself. */
+/**
+ * Distributed locks, in the shape of the Web Locks API.
+ *
+ * Locks are not reentrant. A request that would wait for the lock of a callback from which it was made fails with
+ * `already-held`.
+ */
 export class Locks {
   readonly #pool: Pool;
   readonly #jobs: Jobs;
@@ -301,7 +321,7 @@ export class Locks {
     const guard = options.ifAvailable
       ? await this.#acquire(target, { ...options, wait: 0 }).catch(ignore("held"))
       : await this.#acquire(target, options);
-    return guard ? runGuarded(guard, callback) : callback(null);
+    return guard ? runGuarded(guard, callback, options.signal) : callback(null);
   }
 
   /**
@@ -344,7 +364,7 @@ export class Locks {
   acquire(names: readonly SetMember[], options?: LockOptions): Promise<LockSet>;
   acquire(target: string | readonly SetMember[], options: LockOptions = {}): Promise<Guard> {
     checkOptions("locks.acquire", options, ACQUIRE_OPTIONS);
-    return this.#acquire(target, options);
+    return this.#acquire(target, options).then((guard) => guard.limitPromptRelease(options.signal));
   }
 
   /** Shows a lock, or returns `undefined` if no client holds it or waits for it. */
@@ -363,6 +383,7 @@ export class Locks {
     const claim: Claim<Grant, Lock> = {
       name,
       names: [`lock ${name}`],
+      holds: [holdOf(name, {})],
       terms: `job ${atLeast}`,
       path: route`/jobs/${name}/acquire`,
       body: { timeout: duration(lease), atLeast: duration(atLeast) },
@@ -387,10 +408,13 @@ export class Locks {
 
     if (!Array.isArray(target)) {
       const name = target as string;
+      const hold = holdOf(name, options);
       return acquire<Grant, Guard>(this.#pool, options, {
         name,
         names: [`lock ${name}`],
-        root: hierarchy || mode?.includes("intent") ? `root ${name.slice(0, name.indexOf("}") + 1)}` : undefined,
+        holds: [hold],
+        lockDelay,
+        root: hold.hierarchy ? `root ${name.slice(0, name.indexOf("}") + 1)}` : undefined,
         terms: `${mode} ${permits} ${priority} ${hierarchy}`,
         priority,
         path: route`/locks/${name}/acquire`,
@@ -411,6 +435,8 @@ export class Locks {
     return acquire<{ locks: (Grant & { lockName: string })[]; waitedMs: number }, Guard>(this.#pool, options, {
       name,
       names: locks.map(({ lockName }) => `lock ${lockName}`),
+      holds: locks.map((member) => holdOf(member.lockName, member)),
+      lockDelay,
       terms: JSON.stringify([locks, priority]),
       priority,
       path: "/locks:acquire",

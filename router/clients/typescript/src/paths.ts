@@ -13,6 +13,10 @@ export function route(parts: TemplateStringsArray, ...names: string[]): string {
   return path;
 }
 
+export function instancePath(service: string, instanceId: string): string {
+  return route`/services/${service}/instances/${instanceId}`;
+}
+
 /** Adds a query to a path. An array repeats its parameter, and `undefined` leaves it out. */
 export function withQuery(path: string, parameters: Record<string, Parameter>): string {
   const pairs: string[] = [];

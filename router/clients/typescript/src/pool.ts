@@ -5,7 +5,8 @@
  * them, and two tasks of one process meet in the cluster's queue like any two clients. An explicit session is a pool
  * of one that is never replaced.
  *
- * 1. A name has at most 16 unanswered acquires. If all of them may wait, one try goes beside them.
+ * 1. A name has at most 16 unanswered acquires. If all of them may wait, one try goes beside them. So does a
+ *    wait whose priority is higher than all of theirs.
  * 2. Only the cluster knows whether a permit is free, so a wait that runs out in the local queue becomes a try.
  * 3. No code of the user runs inside the pool, except when it closes.
  *
@@ -14,7 +15,7 @@
 
 import { onAbort } from "./abort.js";
 import type { Ending } from "./ending.js";
-import type { WardlockError } from "./errors.js";
+import { WardlockError } from "./errors.js";
 import { Queue } from "./queue.js";
 import { LiveSession, type SessionSpec } from "./session.js";
 import { Sessions } from "./sessions.js";
@@ -42,12 +43,14 @@ export interface Demand {
 /** Names that are reserved in a session. */
 export interface Slot {
   readonly session: LiveSession;
-  /** Makes way for the next acquire of these names. */
+  /** Notes an answer of the cluster, and makes way for the next acquire of these names. */
   answered(): void;
+  /** Has the names count as stalled after `delay`, unless the cluster answers an acquire of them. */
+  stall(delay: number): void;
   /** Passes the refusal of a try on to the equal ones that were already queued when it got its slot. */
   refused(): void;
   /** Frees the names. Call it once, when the cluster has no grant and no wait for them. */
-  free(): void;
+  free(isAnswered?: boolean): void;
 }
 
 interface Waiter {
@@ -67,8 +70,11 @@ class Usage {
   readonly freedLanes: number[] = [];
   readonly waits = new Queue<Waiter>();
   readonly tries = new Queue<Waiter>();
-  unanswered = 0;
+  /** The priority of each acquire that has no answer yet. */
+  readonly unanswered: number[] = [];
   unansweredTries = 0;
+  /** From this time on, the queue waits for the cluster, and not for a holder. */
+  stalledAt = Number.POSITIVE_INFINITY;
 }
 
 export class Pool {
@@ -133,6 +139,12 @@ export class Pool {
     });
   }
 
+  /** Whether an acquire of these names queues for want of the cluster's service, rather than behind a holder. */
+  isStalled({ names }: Demand): boolean {
+    const stalledAt = (name: string) => this.#usages.get(name)?.stalledAt ?? Number.POSITIVE_INFINITY;
+    return !this.transport.isConnected || names.some((name) => now() >= stalledAt(name));
+  }
+
   /** Marks all guards as lost, and returns the endings of the sessions (rule 9). */
   close(reason: WardlockError): Ending[] {
     this.#refuse(reason);
@@ -147,12 +159,11 @@ export class Pool {
   }
 
   /** Returns the place at which an acquire must queue, if any. */
-  #obstacle({ names }: Demand, isTry: boolean): Usage | undefined {
+  #obstacle({ names, priority = 0 }: Demand, isTry: boolean): Usage | undefined {
     for (const name of names) {
       const usage = this.#usages.get(name);
       if (!usage) continue;
-      const isBusy = usage.unanswered >= MAX_UNANSWERED && !(isTry && usage.unansweredTries === 0);
-      if (this.explicit ? usage.lanes.size > 0 : isBusy) return usage;
+      if (this.explicit ? usage.lanes.size > 0 : isBusy(usage, priority, isTry)) return usage;
     }
     return this.explicit && this.explicit.nameCount + names.length > MAX_EXPLICIT_NAMES ? this.#full : undefined;
   }
@@ -162,8 +173,12 @@ export class Pool {
     const { demand, isTry } = waiter;
     const obstacle = this.#obstacle(demand, isTry);
     if (!obstacle) waiter.resolve(this.#take(demand, isTry));
-    else if (isTry && this.explicit) waiter.resolve(undefined);
-    else {
+    else if (isTry && this.explicit) {
+      if (obstacle === this.#full)
+        waiter.reject(new WardlockError("unavailable", "the session has too many names in use"));
+      else if (this.isStalled(demand)) waiter.reject(this.transport.timeoutError());
+      else waiter.resolve(undefined);
+    } else {
       waiter.leaveQueue?.();
       waiter.leaveQueue = isTry ? obstacle.tries.add(waiter) : obstacle.waits.add(waiter, demand.priority);
     }
@@ -176,7 +191,7 @@ export class Pool {
     }
   }
 
-  #take({ names: own, root, terms }: Demand, isTry: boolean): Slot {
+  #take({ names: own, root, terms, priority = 0 }: Demand, isTry: boolean): Slot {
     const names = root === undefined || this.explicit ? own : [root, ...own];
     const usages = names.map((name) => {
       const usage = this.#usages.get(name) ?? new Usage();
@@ -186,21 +201,28 @@ export class Pool {
     const lane = freeLane(usages);
     const session = this.explicit ?? this.#sessions.take(lane);
     const lastTry = this.#tries;
-    const count = (change: number) => {
-      for (const usage of usages) {
-        usage.unanswered += change;
-        if (isTry) usage.unansweredTries += change;
-      }
-    };
-    count(1);
     session.nameCount += names.length;
-    for (const usage of usages) usage.lanes.add(lane);
+    for (const usage of usages) {
+      usage.lanes.add(lane);
+      usage.unanswered.push(priority);
+      if (isTry) usage.unansweredTries++;
+    }
 
-    let isAnswered = false;
-    const answered = () => {
-      if (!isAnswered) count(-1);
-      isAnswered = true;
+    let hasTurn = true;
+    const endTurn = () => {
+      for (const usage of hasTurn ? usages : []) {
+        usage.unanswered.splice(usage.unanswered.indexOf(priority), 1);
+        if (isTry) usage.unansweredTries--;
+      }
+      hasTurn = false;
       for (const usage of usages) this.#serve(usage);
+    };
+    const answered = () => {
+      for (const usage of usages) usage.stalledAt = Number.POSITIVE_INFINITY;
+      endTurn();
+    };
+    const stall = (delay: number) => {
+      for (const usage of usages) usage.stalledAt = Math.min(usage.stalledAt, now() + delay);
     };
     const refused = () => {
       for (const { tries } of isTry ? usages : []) {
@@ -209,17 +231,23 @@ export class Pool {
         }
       }
     };
-    const free = () => {
+    const free = (isAnswered = false) => {
       session.nameCount -= names.length;
       this.#sessions.giveBack(lane, session);
       for (const usage of usages) usage.lanes.delete(lane);
       usages[0]?.freedLanes.push(lane);
-      answered();
+      if (isAnswered) answered();
+      else endTurn();
       if (this.explicit) this.#serve(this.#full);
       for (const name of names) if (this.#usages.get(name)?.lanes.size === 0) this.#usages.delete(name);
     };
-    return { session, answered, refused, free };
+    return { session, answered, stall, refused, free };
   }
+}
+
+function isBusy({ unanswered, unansweredTries }: Usage, priority: number, isTry: boolean): boolean {
+  if (unanswered.length < MAX_UNANSWERED) return false;
+  return isTry ? unansweredTries > 0 : unanswered.some((other) => other >= priority);
 }
 
 /** Returns a lane that has none of these names. The first guess is wrong only where sets are involved. */

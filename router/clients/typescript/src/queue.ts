@@ -7,11 +7,16 @@ interface Link<T> {
 
 /** A queue that an item can leave in constant time. A `Set` gets slow when many of its first items are deleted. */
 export class Queue<T> {
+  size = 0;
   #head: Link<T> | undefined;
   #tail: Link<T> | undefined;
 
   get first(): T | undefined {
     return this.#head?.item;
+  }
+
+  get last(): T | undefined {
+    return this.#tail?.item;
   }
 
   /** Adds an item behind all of the same or a higher priority. Call the result once, to remove it. */
@@ -21,7 +26,11 @@ export class Queue<T> {
     const link = { item, priority, previous, next: previous ? previous.next : this.#head };
     this.#join(link, link.next);
     this.#join(previous, link);
-    return () => this.#join(link.previous, link.next);
+    this.size++;
+    return () => {
+      this.size--;
+      this.#join(link.previous, link.next);
+    };
   }
 
   /** The current item may be removed during the iteration. */

@@ -1,32 +1,39 @@
 /**
  * Keeps a service instance registered for as long as its owner wants it.
  *
- * Unlike a lock, a registration can be resumed. Whenever the cluster may lack the instance or its latest fields, a loop
- * in the background writes it again, in a new session if need be. Only the first write takes the id from another owner.
+ * Unlike a lock, a registration can be resumed. The client checks the instance every few seconds. Whenever the cluster
+ * may lack it or its latest fields, the client writes it again, in a new session if need be. Only the first write takes
+ * the id from another owner, and none undoes an operator's removal.
  *
  * @module
  */
 
 import { randomUUID } from "node:crypto";
-import { onAbort, pause } from "./abort.js";
+import { onAbort } from "./abort.js";
 import { opened } from "./acquire.js";
-import { hasCode, messageOf, WardlockError } from "./errors.js";
+import type { CallOptions, Request } from "./call.js";
+import { hasCode, ignore, messageOf, WardlockError } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
+import { type Finding, Inspector, type Read, type Tokens } from "./inspector.js";
 import { checkOptions, WARNING_INTERVAL, warnEachTime } from "./options.js";
-import { route, withQuery } from "./paths.js";
+import { instancePath, withQuery } from "./paths.js";
 import type { Pool, Slot } from "./pool.js";
 import type { InstanceSpec } from "./services.js";
-import { backoff, countDown, now } from "./time.js";
-import { type CallOptions, GIVE_UP, type Request } from "./transport.js";
+import { backoff, clearTimeout, countDown, MAX_BACKOFF, now, randomBetween, setTimeout } from "./time.js";
+import { GIVE_UP } from "./transport.js";
 
 /** An update that was given up longer ago is no longer on its way. */
 const MAX_TRANSIT = 30_000;
-const MAX_BACKOFF = 2000;
+const MAX_CHECK_INTERVAL = 4000;
 /** The statuses of a request that is invalid or forbidden, which no retry cures. */
 const FINAL_STATUSES = [400, 403, 413, 422];
 
-/** @internal The current registration of each instance of a client, by the instance's path. */
-export type Registrations = Map<string, Registration>;
+/** @internal What the registrations of a client share. */
+export interface Registrations {
+  /** The current registration of each instance, by the instance's path. */
+  readonly current: Map<string, Registration>;
+  readonly tokens: Tokens;
+}
 
 interface Owner {
   readonly pool: Pool;
@@ -36,24 +43,32 @@ interface Owner {
 /**
  * An instance that stays registered until you release it.
  *
- * If its session is lost, the client warns, and registers it again with its latest fields as soon as it can. It is in
- * `jeopardy` meanwhile. If another client has registered the same id by then, it waits until that instance is gone.
+ * While it is not listed, it is in `jeopardy`, of which the client warns. If its session is lost, the client registers
+ * it again with its latest fields as soon as it can. If another client has registered the same id, it returns within a
+ * few seconds after that instance is gone.
  *
- * Its signal aborts only when it has ended for good: by a release, by closing the client, by a later `register` of the
- * same id on this client, by a refusal that no retry cures, or with its explicit session.
+ * Its signal aborts only when it has ended for good: by a release, by closing the client, by an operator's removal, by
+ * a later `register` of the same id on this client, by a refusal that no retry cures, or with its explicit session.
  */
 export class Registration extends Guard {
   readonly #owner: Owner;
   readonly #path: string;
   readonly #description: string;
+  readonly #inspector: Inspector;
   /** The updates that may still be on their way, each with the time at which it was given up. */
   readonly #unanswered = new Map<Request, number>();
-  /** The lost sessions that may still have the instance. It is empty unless the registration is resuming. */
+  /** The lost sessions that may still have the instance. */
   readonly #lostSessions = new Set<string>();
+  /** Each of these lets a lost session be deleted. */
+  readonly #deletions: (() => void)[] = [];
   #spec: InstanceSpec;
+  #listing: "listed" | "unlisted" | "replaced" = "listed";
   /** Whether the cluster may lack the latest `#spec`. */
   #isStale = false;
-  #isRestoring = false;
+  /** This is unset while a check runs, and outside the registration's life. */
+  #nextCheck: NodeJS.Timeout | undefined;
+  #failures = 0;
+  #warnedAt = now();
   #announced: "jeopardy" | "recovered" = "recovered";
 
   private constructor(owner: Owner, slot: Slot, service: string, instanceId: string, spec: InstanceSpec) {
@@ -63,6 +78,8 @@ export class Registration extends Guard {
     this.#path = instancePath(service, instanceId);
     this.#description = description;
     this.#spec = { ...spec };
+    const isOurs = (id = "") => id === this.session.id || this.#lostSessions.has(id);
+    this.#inspector = new Inspector(owner.registrations.tokens, service, instanceId, isOurs);
   }
 
   /** @internal */
@@ -76,6 +93,7 @@ export class Registration extends Guard {
     const slot = await reserve(owner.pool, instancePath(service, instanceId), limits);
     const registration = new Registration(owner, slot, service, instanceId, spec);
     try {
+      registration.#inspector.beforeListing();
       await registration.whileHeld(() => registration.#put(limits));
       registration.check();
     } catch (error) {
@@ -91,9 +109,8 @@ export class Registration extends Guard {
    * Changes some fields of the instance, such as its `health`.
    *
    * An outage does not lose the change: unless the cluster refuses it as invalid or forbidden, the client keeps trying
-   * in the background, even if this call rejects. While the session is lost, the call resolves at once, and an
-   * invalid change ends the registration when the cluster is back. If another client has registered the same id, the
-   * change waits in the background until that instance is gone.
+   * in the background, even if this call rejects. While the instance is not listed, the change waits in the background,
+   * and an invalid one ends the registration when the client lists it again.
    */
   async update(changes: Partial<InstanceSpec>, options: CallOptions = {}): Promise<void> {
     checkOptions("update", options);
@@ -104,9 +121,8 @@ export class Registration extends Guard {
     this.#spec = { ...before, ...changes };
     if (this.isResuming) return this.#restore();
     try {
-      const isTaken = await this.whileHeld(() => this.#hasSuccessor(limits));
-      if (isTaken) this.#restore();
-      else await this.whileHeld(() => this.#put(limits));
+      const finding = await this.whileHeld(() => this.#inspect(limits));
+      if (finding !== "replaced") await this.whileHeld(() => this.#put(limits));
     } catch (error) {
       if (isFinal(error)) this.#revert(changes, before);
       else this.#restore();
@@ -117,16 +133,18 @@ export class Registration extends Guard {
   /** @internal */
   override onSessionLost(because: string): void {
     const { pool, registrations } = this.#owner;
-    if (pool.explicit || pool.signal.aborted || registrations.get(this.#path) !== this) {
+    if (pool.explicit || pool.signal.aborted || registrations.current.get(this.#path) !== this) {
       this.lose(because);
       return;
     }
-    if (!this.isResuming) {
-      warnEachTime(`${this.#description} has lost its session, and will be registered again: ${because}`);
-    }
     this.#lostSessions.add(this.session.id);
-    this.announce("jeopardy");
-    this.#restore();
+    this.#unlist(`has lost its session, and will be registered again: ${because}`);
+  }
+
+  /** @internal The lost session keeps the instance in the list until a new one has it, so that it never goes missing. */
+  override beforeDeletion(): Promise<unknown> | undefined {
+    if (this.#listing !== "unlisted" || this.signal.aborted) return undefined;
+    return new Promise<void>((resolve) => this.#deletions.push(resolve));
   }
 
   /** @internal */
@@ -136,7 +154,7 @@ export class Registration extends Guard {
 
   /** @internal */
   protected override get isResuming(): boolean {
-    return this.#lostSessions.size > 0;
+    return this.#listing !== "listed";
   }
 
   /** @internal An outage is announced once, however many sessions it takes. */
@@ -163,16 +181,20 @@ export class Registration extends Guard {
   /** Becomes the client's registration of its id, and ends the earlier one. */
   #takeOver(): void {
     const { pool, registrations } = this.#owner;
-    const earlier = registrations.get(this.#path);
-    registrations.set(this.#path, this);
+    const earlier = registrations.current.get(this.#path);
+    registrations.current.set(this.#path, this);
     // Without a session, nothing else tells it that the client is closed.
     const unsubscribe = onAbort(pool.signal, (reason) => {
       if (this.session.isOver) this.lose(messageOf(reason));
     });
     onAbort(this.signal, () => {
       unsubscribe();
-      if (registrations.get(this.#path) === this) registrations.delete(this.#path);
+      clearTimeout(this.#nextCheck);
+      this.#nextCheck = undefined;
+      this.#allowDeletions();
+      if (registrations.current.get(this.#path) === this) registrations.current.delete(this.#path);
     });
+    this.#scheduleCheck();
     earlier?.lose("this client has registered its id again");
     earlier?.release().catch(() => {});
   }
@@ -188,74 +210,123 @@ export class Registration extends Guard {
     const body = { ...spec, sessionId: this.session.id };
     const request = { method: "PUT", path: this.#path, body, key: randomUUID() } as const;
     this.#unanswered.set(request, Number.POSITIVE_INFINITY);
-    await this.session.send({ ...request, signal, timeout }).catch((error) => {
+    const reply = await this.session.send<{ revision: number }>({ ...request, signal, timeout }).catch((error) => {
       if (hasCode(error, "outcome-unknown", "closed")) this.#unanswered.set(request, now());
       else this.#unanswered.delete(request);
       throw error;
     });
     this.#unanswered.delete(request);
+    this.#inspector.onWritten(reply.body.revision);
     // Calls run in any order, so this one may have overwritten a later update.
     if (spec !== this.#spec) this.#restore();
   }
 
   /** Has the instance written again in the background. */
   #restore(): void {
+    if (this.#isStale) return;
     this.#isStale = true;
-    if (this.#isRestoring) return;
-    this.#isRestoring = true;
-    void this.#writeUntilCurrent();
+    if (this.#nextCheck) this.#scheduleCheck();
   }
 
-  async #writeUntilCurrent(): Promise<void> {
+  #scheduleCheck(): void {
+    const isUrgent = this.#isStale && this.#listing !== "replaced";
+    const interval = randomBetween(0.5, 1) * Math.min(this.session.ttl, MAX_CHECK_INTERVAL);
+    clearTimeout(this.#nextCheck);
+    this.#nextCheck = setTimeout(() => this.#maintain(), isUrgent ? backoff(this.#failures, MAX_BACKOFF) : interval);
+  }
+
+  async #maintain(): Promise<void> {
+    this.#nextCheck = undefined;
     const { signal } = this;
-    let warnedAt = now();
-    for (let failures = 0; this.#isStale && !signal.aborted;) {
-      try {
-        await pause(backoff(failures, MAX_BACKOFF), signal);
-        await this.#writeAgain(signal);
-        failures = 0;
-      } catch (error) {
-        if (signal.aborted) break;
-        failures++;
-        this.#isStale = true;
-        if (isFinal(error)) {
-          warnEachTime(`${this.#description} cannot be registered again, and has ended: ${messageOf(error)}`);
-          this.lose(messageOf(error));
-        } else if (now() - warnedAt >= WARNING_INTERVAL) {
-          warnedAt = now();
-          warnEachTime(`cannot register ${this.#description}, and keeps trying: ${messageOf(error)}`);
-        }
-      }
+    try {
+      const finding = await this.#inspect({ signal }, { renewsToken: true });
+      if (finding !== "replaced" && this.#isStale && !signal.aborted) await this.#writeAgain(signal);
+      this.#failures = 0;
+    } catch (error) {
+      if (this.#isStale && !signal.aborted) this.#onFailure(error);
     }
-    this.#isRestoring = false;
+    if (!signal.aborted) this.#scheduleCheck();
+  }
+
+  #onFailure(error: unknown): void {
+    if (this.#failures++ === 0) this.#warnedAt = now();
+    if (isFinal(error)) {
+      warnEachTime(`${this.#description} cannot be registered again, and has ended: ${messageOf(error)}`);
+      this.lose(messageOf(error));
+    } else if (now() - this.#warnedAt >= WARNING_INTERVAL) {
+      this.#warnedAt = now();
+      warnEachTime(`cannot register ${this.#description}, and keeps trying: ${messageOf(error)}`);
+    }
+  }
+
+  /** Looks at the instance, and changes the state by what has become of it. */
+  async #inspect(limits: CallOptions, { renewsToken = false } = {}): Promise<Finding> {
+    const read = this.#reader(limits);
+    const finding = await (this.isResuming
+      ? this.#inspector.look(read)
+      : this.#inspector.inspect(read, { renewsToken }));
+    if (this.state === "lost") return finding;
+    if (finding === "removed") {
+      warnEachTime(`${this.#description} was removed by an operator, and stays away until you register it again`);
+      this.lose("an operator has removed it");
+      void this.end();
+    } else if (finding === "replaced") this.#onReplaced();
+    else if (this.#listing === "replaced") this.#listing = "unlisted";
+    else if (finding === "absent") this.#unlist("is no longer listed, and will be registered again");
+    return finding;
+  }
+
+  #unlist(news: string): void {
+    if (this.#listing === "listed") {
+      warnEachTime(`${this.#description} ${news}`);
+      this.#listing = "unlisted";
+    }
+    this.announce("jeopardy");
+    this.#restore();
+  }
+
+  #onReplaced(): void {
+    if (this.#listing === "replaced") return;
+    warnEachTime(`${this.#description} is replaced by another client's, and will return when that is gone`);
+    this.#listing = "replaced";
+    this.announce("jeopardy");
+    this.#restore();
+    this.#allowDeletions();
   }
 
   async #writeAgain(signal: AbortSignal): Promise<void> {
-    if (await this.#hasSuccessor({ signal })) throw new WardlockError("held", "another client has registered its id");
     if (this.session.state() === "lost") {
       const slot = await reserve(this.#owner.pool, this.#path, { signal });
       if (signal.aborted) return slot.free();
       this.#unanswered.clear();
       this.moveTo(slot);
     }
+    if (this.isResuming) this.#inspector.beforeListing();
     this.#isStale = false;
-    await this.#put({ signal });
+    await this.#put({ signal }).catch((error) => {
+      this.#isStale = true;
+      throw error;
+    });
     if (!this.isResuming || this.session.state() === "lost" || signal.aborted) return;
+    this.#listing = "listed";
     this.#lostSessions.clear();
+    this.#allowDeletions();
     warnEachTime(`${this.#description} is registered again`);
     this.announce("recovered");
   }
 
-  /** Whether a session that was never ours has the id. A client that may not read the service cannot tell. */
-  #hasSuccessor({ signal, timeout, retry, ending }: Partial<Request>): Promise<boolean> {
-    const { session } = this;
-    const isOurs = (id: string) => id === session.id || this.#lostSessions.has(id);
-    const request = { method: "GET", path: this.#path, signal, timeout, retry, ending } as const;
-    // While the session lives, its loss ends the read, as it would end a write.
-    return session.transport.send<{ sessionId: string }>(request, session.isOver ? undefined : session.life).then(
-      ({ body }) => !isOurs(body.sessionId),
-      (error) => (hasCode(error, "no-such-instance", "access-denied") ? false : Promise.reject(error)),
-    );
+  #allowDeletions(): void {
+    for (const allow of this.#deletions.splice(0)) allow();
+  }
+
+  /** While the session lives, its loss ends a read, as it would end a write. */
+  #reader(options: Partial<Request>): Read {
+    return async <T>(path: string) => {
+      const { signal, timeout, retry, ending } = options;
+      const { transport, isOver, life } = this.session;
+      const request = { method: "GET", path, signal, timeout, retry, ending } as const;
+      return (await transport.send<T>(request, isOver ? undefined : life)).body;
+    };
   }
 
   /** An update that arrived after the removal would register the instance again. A copy of an answered one doesn't. */
@@ -264,7 +335,7 @@ export class Registration extends Guard {
     const recent = [...this.#unanswered].filter(([, endedAt]) => now() - endedAt < MAX_TRANSIT);
     if (recent.length === 0 || session.isOver) return;
     // Repeating an update that never arrived would replace the instance of a successor.
-    if (await this.#hasSuccessor(PERSISTENT).catch(() => false)) return;
+    if ((await this.#inspector.look(this.#reader(PERSISTENT)).catch(() => {})) === "replaced") return;
     await Promise.allSettled(recent.map(([request]) => session.send({ ...request, ...PERSISTENT })));
   }
 
@@ -275,16 +346,18 @@ export class Registration extends Guard {
   }
 
   async #remove(sessionId: string, send: (request: Request) => Promise<unknown>): Promise<void> {
-    await send({ method: "DELETE", path: withQuery(this.#path, { sessionId }), key: randomUUID(), ...PERSISTENT });
+    const removal = send({
+      method: "DELETE",
+      path: withQuery(this.#path, { sessionId }),
+      key: randomUUID(),
+      ...PERSISTENT,
+    });
+    // A successor may have taken the id since the last check, as in every deploy.
+    if (!(await removal.catch(ignore("foreign-instance", "no-such-instance")))) return;
     // A late write of this registration has replaced the instance of the client's current one.
-    const current = this.#owner.registrations.get(this.#path);
+    const current = this.#owner.registrations.current.get(this.#path);
     if (current && current !== this) current.#restore();
   }
-}
-
-/** @internal */
-export function instancePath(service: string, instanceId: string): string {
-  return route`/services/${service}/instances/${instanceId}`;
 }
 
 /** Reserves the instance's path in an open session. */

@@ -1,10 +1,10 @@
+import type { CallOptions } from "./call.js";
 import { type Listing, list } from "./lists.js";
 import { CALL_OPTIONS, checkOptions } from "./options.js";
 import { route } from "./paths.js";
 import type { Pool } from "./pool.js";
 import { Registration, type Registrations } from "./registration.js";
 import { countDown } from "./time.js";
-import type { CallOptions } from "./transport.js";
 
 /** The health of an instance. All but `critical` count as healthy. */
 export type Health = "passing" | "warning" | "critical";
@@ -53,7 +53,7 @@ export class Services {
 
   /**
    * Registers an instance, and keeps it registered through outages. If two clients register the same id, the last one
-   * has it. An earlier registration of that id on this client ends.
+   * has it, and the other returns when that is gone. An earlier registration of that id on this client ends.
    */
   async register(
     service: string,
@@ -63,7 +63,8 @@ export class Services {
   ): Promise<Registration> {
     checkOptions("services.register", options);
     const owner = { pool: this.#pool, registrations: this.#registrations };
-    return Registration.open(owner, service, instanceId, spec, countDown(options));
+    const registration = await Registration.open(owner, service, instanceId, spec, countDown(options));
+    return registration.limitPromptRelease(options.signal);
   }
 
   /** Lists the instances of a service: all of them, the `healthy` ones, or those with a `tag`. */

@@ -8,11 +8,22 @@
  */
 
 import { randomUUID } from "node:crypto";
+import type { Request } from "./call.js";
 import { Ending } from "./ending.js";
 import { hasCode, messageOf, WardlockError } from "./errors.js";
-import { BROKEN, type Guard, type GuardState } from "./guard.js";
-import { clearTimeout, duration, lessDrift, now, POLL_INTERVAL, randomBetween, setTimeout } from "./time.js";
-import { GIVE_UP, type Request, type Transport } from "./transport.js";
+import { BROKEN, type Guard, type GuardState, PERSISTENT } from "./guard.js";
+import {
+  afterReading,
+  clearTimeout,
+  duration,
+  lessDrift,
+  now,
+  POLL_INTERVAL,
+  randomBetween,
+  setTimeout,
+  sleep,
+} from "./time.js";
+import { GIVE_UP, type Transport } from "./transport.js";
 import { Work } from "./work.js";
 
 export interface SessionSpec {
@@ -108,16 +119,19 @@ export class LiveSession {
   }
 
   /**
-   * Marks the session and its guards as lost, and ends its calls. The cluster is left to expire it: closing it would
-   * take from the holder the margin in which to stop, and would skip the locks' `lockDelay`.
+   * Marks the session and its guards as lost, and ends its calls.
+   *
+   * After an outage, the cluster keeps the session for another TTL, and the client's next requests would queue behind
+   * its locks. So the client deletes it, once that takes from no holder the time in which to stop.
    */
   lose(reason: Error): void {
     if (this.#state === "lost") return;
-    this.#state = "lost";
-    clearTimeout(this.#timer);
-    for (const guard of this.#guards.keys()) guard.onSessionLost(reason.message);
-    this.#usable.abort(reason);
-    this.#life.abort(reason);
+    const guards = [...this.#guards.keys(), ...(this.ending?.kept ?? [])];
+    this.#end(reason);
+    if (this.id === "") return;
+    const margin = sleep(this.ttl - lessDrift(this.ttl));
+    const stops = [margin, this.work.stopped(), ...guards.map((guard) => guard.beforeDeletion())];
+    void Promise.all(stops).then(() => this.#sendDeletion());
   }
 
   /** Marks the guards as lost, and ends the calls. Returns the rest of the session's life, if it has one (rule 9). */
@@ -131,11 +145,13 @@ export class LiveSession {
     return [this.ending];
   }
 
-  /** Ends a closed session in the cluster. If that fails, it expires. */
-  async delete(): Promise<void> {
-    const options = { retry: "harmless", urgent: true, timeout: GIVE_UP, ending: true, background: true } as const;
-    this.lose(this.signal.reason);
-    await this.transport.send({ method: "DELETE", path: `/sessions/${this.id}`, ...options }).catch(() => {});
+  /** Ends a closed session in the cluster. After 5 seconds this resolves, and the client keeps trying. */
+  delete(): Promise<void> {
+    this.#end(this.signal.reason);
+    return new Promise((resolve) => {
+      const stopTimer = afterReading(GIVE_UP, resolve, { background: true });
+      void this.#sendDeletion().then(stopTimer).then(resolve);
+    });
   }
 
   /** A guard keeps the process alive, as a listening server does. */
@@ -167,7 +183,7 @@ export class LiveSession {
     } catch (error) {
       // The reason of the caller's signal may be about another session.
       if (error !== request.signal?.reason && hasCode(error, "session-ended", "unknown-session")) {
-        this.lose(new WardlockError("session-ended", "the cluster has ended the session", { cause: error }));
+        this.#end(new WardlockError("session-ended", "the cluster has ended the session", { cause: error }));
       }
       throw error;
     }
@@ -181,6 +197,21 @@ export class LiveSession {
     } finally {
       this.forget(seq);
     }
+  }
+
+  #end(reason: Error): void {
+    if (this.#state === "lost") return;
+    this.#state = "lost";
+    clearTimeout(this.#timer);
+    for (const guard of this.#guards.keys()) guard.onSessionLost(reason.message);
+    this.#usable.abort(reason);
+    this.#life.abort(reason);
+  }
+
+  /** If the cluster refuses, or the client disconnects first, the session expires. */
+  async #sendDeletion(): Promise<void> {
+    const options = { ...PERSISTENT, urgent: true, background: true };
+    await this.transport.send({ method: "DELETE", path: `/sessions/${this.id}`, ...options }).catch(() => {});
   }
 
   async #open({ clientId, ttl, serial, metadata }: SessionSpec): Promise<void> {

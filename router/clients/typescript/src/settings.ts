@@ -1,12 +1,15 @@
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
-import { join } from "node:path";
 import type { SecureContextOptions } from "node:tls";
+import { readCertificates } from "./certificates.js";
+import { splitList, variable } from "./environment.js";
 import { messageOf, WardlockError } from "./errors.js";
 import { type ClientEvent, queueEvents, type Report } from "./events.js";
 import { checkOptions } from "./options.js";
+import { proxyFor } from "./proxy.js";
 import { checkDuration } from "./time.js";
 
+const DEFAULT_SERVER = "http://127.0.0.1:7400";
 const CLIENT_OPTIONS = ["inOrder", "clientId", "ttl", "stopTimeout", "certs", "tls", "tokenFile", "token", "onEvent"];
 
 /** The options of a {@link Wardlock} client. */
@@ -44,13 +47,19 @@ export interface ClientOptions {
   onEvent?: (event: ClientEvent) => unknown;
 }
 
+/** A gateway, and the proxy through which the client reaches it. */
+export interface Gateway {
+  readonly url: URL;
+  readonly proxy: URL | undefined;
+}
+
 /**
  * The options, checked and completed by the environment and the defaults.
  *
  * Files are read synchronously. They are small, and a new connection must not wait for a busy thread pool.
  */
 export class Settings {
-  readonly gateways: readonly URL[];
+  readonly gateways: readonly Gateway[];
   readonly inOrder: boolean;
   readonly clientId: string;
   readonly ttl: number;
@@ -59,38 +68,32 @@ export class Settings {
   readonly #options: ClientOptions;
 
   constructor(addresses: string | readonly string[] | undefined, options: ClientOptions) {
-    const { WARDLOCK_SERVER, WARDLOCK_SERVER_ORDER, WARDLOCK_CERTS, WARDLOCK_TOKEN_FILE } = process.env;
-    const given = addresses ?? (WARDLOCK_SERVER || "http://127.0.0.1:7400");
-    const list = typeof given === "string" ? given.split(",").filter((address) => address.trim()) : given;
-    if (!Array.isArray(list) || list.length === 0) {
+    const given = [addresses ?? []].flat();
+    if (given.some((address) => typeof address !== "string")) {
       throw new TypeError("the first argument must be the URL of a gateway, or an array of them");
     }
+    const lists = [splitList(given.join()), splitList(variable("WARDLOCK_SERVER"))];
+    const urls = (lists.find(({ length }) => length > 0) ?? [DEFAULT_SERVER]).map(parseAddress);
     checkOptions("Wardlock", options, CLIENT_OPTIONS);
     checkDuration("ttl", options.ttl, 1000);
     checkDuration("stopTimeout", options.stopTimeout);
-    this.gateways = list.map(parseAddress);
-    this.inOrder = options.inOrder ?? isListedOrder(WARDLOCK_SERVER_ORDER);
+    this.gateways = urls.map((url) => ({ url, proxy: proxyFor(url) }));
+    this.inOrder = options.inOrder ?? isListedOrder(variable("WARDLOCK_SERVER_ORDER"));
     this.clientId = options.clientId ?? `${hostname()}:${process.pid}`;
     this.ttl = options.ttl ?? 10_000;
     this.stopTimeout = options.stopTimeout ?? 10_000;
     this.report = options.onEvent ? queueEvents(options.onEvent) : undefined;
     this.#options = {
       ...options,
-      certs: options.certs ?? WARDLOCK_CERTS,
-      tokenFile: options.tokenFile ?? WARDLOCK_TOKEN_FILE,
+      certs: options.certs ?? variable("WARDLOCK_CERTS"),
+      tokenFile: options.tokenFile ?? variable("WARDLOCK_TOKEN_FILE"),
     };
   }
 
   readCertificates(): SecureContextOptions {
     const { tls, certs } = this.#options;
-    if (tls || !certs) return tls ?? {};
-    try {
-      const read = (file: string) => readFileSync(join(certs, file));
-      const ca = read("ca.pem");
-      return existsSync(join(certs, "client.pem")) ? { ca, cert: read("client.pem"), key: read("client.key") } : { ca };
-    } catch (cause) {
-      throw new WardlockError("tls", `cannot read the certificates: ${messageOf(cause)}`, { cause });
-    }
+    // Without this, OpenSSL trusts no intermediate CA whose root it lacks.
+    return { allowPartialTrustChain: true, ...(tls ?? (certs ? readCertificates(certs) : {})) };
   }
 
   async readToken(): Promise<string | undefined> {
@@ -112,20 +115,18 @@ export class Settings {
   }
 }
 
-function isListedOrder(variable = ""): boolean {
-  const order = variable.trim().toLowerCase() || "random";
+function isListedOrder(value = "random"): boolean {
+  const order = value.toLowerCase();
   if (order !== "random" && order !== "listed") {
-    throw new WardlockError(
-      "invalid",
-      `WARDLOCK_SERVER_ORDER must be random or listed, not ${JSON.stringify(variable)}`,
-    );
+    throw new WardlockError("invalid", `WARDLOCK_SERVER_ORDER must be random or listed, not ${JSON.stringify(value)}`);
   }
   return order === "listed";
 }
 
 function parseAddress(address: string): URL {
-  if (!/^\s*https?:\/\//i.test(address) || !URL.canParse(address)) {
-    throw new TypeError(`${JSON.stringify(address)} is not the URL of a gateway, such as https://wl1:7400`);
-  }
-  return new URL(address);
+  // The parser would make up for missing slashes, and take the path of a URL without a host for its host.
+  const url = /^https?:\/\/[^/\\]/i.test(address) ? URL.parse(address) : null;
+  if (url && url.port !== "0" && url.href === url.origin + url.pathname) return url;
+  const shown = JSON.stringify(address.replace(/[^/]*@/, "***@"));
+  throw new TypeError(`${shown} is not the URL of a gateway, such as https://wl1:7400`);
 }

@@ -8,13 +8,14 @@
  */
 
 import { Attachments, compact, viewOf } from "./attached.js";
+import type { CallOptions } from "./call.js";
 import type { ConfigEntry } from "./config.js";
 import { Deferred } from "./deferred.js";
 import type { Changes, Feed, Sink } from "./feed.js";
 import type { Listing } from "./lists.js";
 import { withQuery } from "./paths.js";
 import { type Confirmation, completeAt, openCall, type Stream } from "./stream.js";
-import type { CallOptions, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import { toEntry, toSharedEntry } from "./values.js";
 
 /** The default time for all values of a prefix to be read and to arrive. */

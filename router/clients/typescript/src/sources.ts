@@ -7,16 +7,16 @@
  * @module
  */
 
+import type { CallOptions } from "./call.js";
 import type { Wardlock } from "./client.js";
 import type { ConfigEntry } from "./config.js";
 import { ignore } from "./errors.js";
 import { type Changes, type Entries, EventFeed, type Feed } from "./feed.js";
 import type { LockInfo } from "./locks.js";
-import { withQuery } from "./paths.js";
-import { instancePath } from "./registration.js";
+import { instancePath, withQuery } from "./paths.js";
 import { type Brief, type Instance, type Revised, toInstance } from "./services.js";
 import { ValueFeed } from "./snapshots.js";
-import type { CallOptions, Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import type { WatchEvent } from "./watch.js";
 
 const CONCURRENT_READS = 64;

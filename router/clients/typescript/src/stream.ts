@@ -8,8 +8,8 @@
  */
 
 import { Attachments } from "./attached.js";
+import type { Request } from "./call.js";
 import { now } from "./time.js";
-import type { Request } from "./transport.js";
 
 /** The gateway pauses for 20 s at most. After a longer silence, the connection is replaced. */
 export const MAX_SILENCE = 25_000;

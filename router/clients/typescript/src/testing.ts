@@ -6,6 +6,7 @@
 
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
+import { variable } from "./environment.js";
 import { ignore } from "./errors.js";
 import { BROKEN, type Guard } from "./guard.js";
 import { checkOptions } from "./options.js";
@@ -40,12 +41,12 @@ export interface TestClusterOptions {
  */
 export async function startCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("startCluster", options, ["binary", "args"]);
-  const running = process.env.WARDLOCK_TEST_SERVER;
+  const running = variable("WARDLOCK_TEST_SERVER");
   if (running && !options.binary && !options.args) {
     const close = async () => {};
     return { url: running, close, [Symbol.asyncDispose]: close };
   }
-  const { binary = process.env.WARDLOCK_BINARY || "wardlock", args = [] } = options;
+  const { binary = variable("WARDLOCK_BINARY") ?? "wardlock", args = [] } = options;
   const child = spawn(binary, ["dev", "--nodes", "1", "--listen-http", "127.0.0.1:0", "--exit-with-stdin", ...args]);
   const exited = new Promise((resolve) => child.once("close", resolve));
   const close = async () => {

@@ -7,6 +7,8 @@ const WallClock = Date;
 
 /** The longest time between two readings of the clock by a timer that guards a deadline (rule 2). */
 export const POLL_INTERVAL = 500;
+/** The longest pause of a loop that runs through an outage, so that work resumes soon after it. */
+export const MAX_BACKOFF = 1000;
 /** The longest delay that `setTimeout` takes. */
 const MAX_DELAY = 2 ** 31 - 1;
 /** A smaller difference between the two clocks is rounding. */
@@ -54,7 +56,7 @@ export function afterReading(delay: number, callback: () => void, { background =
 
 /** Waits without keeping the process alive. */
 export function sleep(delay: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, delay).unref());
+  return new Promise((resolve) => setTimeout(resolve, Math.min(delay, MAX_DELAY)).unref());
 }
 
 /** Keeps the process alive until the promise has settled, which calls in the background do not. */

@@ -1,64 +1,136 @@
+import { Congestion } from "./congestion.js";
 import { Queue } from "./queue.js";
+import { now, sleep } from "./time.js";
+
+/** In a congestion the newest calls go first, but every so often the oldest does, so that none starves. */
+const TURN_OF_OLDEST = 16;
+/** The longest time for which an unanswered wait counts as work of the cluster. */
+const MAX_HOLD = 200;
 
 interface Windowed {
+  readonly request: { readonly signal?: AbortSignal };
   readonly bytes: number;
+  readonly startedAt: number;
+  /** The time limit that the caller has set, or infinity. */
+  readonly limit: number;
   /** This is set while the call queues. */
   leaveQueue?: () => void;
 }
 
+/** What a window does with its calls. */
+export interface Outlet<Call> {
+  start(call: Call): void;
+  /** Fails a call that cannot be served in time. */
+  refuse(call: Call): void;
+  /** Returns the time since which the client is connected, or infinity. A wait for a connection is no overload. */
+  connectedSince(): number;
+}
+
 /**
- * Limits the calls that the cluster has yet to work through, so that a burst does not delay the keep-alives.
+ * Limits the calls that the cluster has yet to work through, so that a burst does not delay the keep-alives, and the
+ * cluster spends no time on calls whose callers give up.
  *
  * A call that waits for a lock is no such work, but has no answer either. So a full window can send a probe: when that
  * is answered, the cluster has kept up, and the calls before it no longer count.
  */
 export class Window<Call extends Windowed> {
-  readonly #maxBytes: number;
-  readonly #start: (call: Call) => void;
+  readonly #congestion: Congestion;
+  readonly #outlet: Outlet<Call>;
   readonly #probe: ((call: Call) => Promise<unknown>) | undefined;
   readonly #counted = new Set<Call>();
   readonly #queue = new Queue<Call>();
   #bytes = 0;
+  #turns = 0;
+  #lastAborted: AbortSignal | undefined;
+  #isDue = false;
   #probing = false;
 
-  constructor(maxBytes: number, start: (call: Call) => void, probe?: (call: Call) => Promise<unknown>) {
-    this.#maxBytes = maxBytes;
-    this.#start = start;
+  constructor(maxBytes: number, outlet: Outlet<Call>, probe?: (call: Call) => Promise<unknown>) {
+    this.#congestion = new Congestion(maxBytes);
+    this.#outlet = outlet;
     this.#probe = probe;
   }
 
+  /** Whether a further call with a signal would only queue until that aborts. */
+  isShedding(time: number): boolean {
+    return this.#congestion.isHeavy(time) && this.#queue.size > this.#counted.size;
+  }
+
   add(call: Call): void {
-    if (this.#queue.first || this.#bytes >= this.#maxBytes) call.leaveQueue = this.#queue.add(call);
-    else this.#admit(call);
-    this.#serve();
+    const time = call.startedAt;
+    const oldest = this.#queue.first;
+    if (!oldest && this.#bytes < this.#congestion.size(time)) this.#admit(call);
+    else if (oldest && this.#isHopeless(call, oldest)) this.#outlet.refuse(call);
+    else {
+      call.leaveQueue = this.#queue.add(call);
+      this.#serve();
+    }
   }
 
   delete(call: Call): void {
     call.leaveQueue?.();
     if (this.#counted.delete(call)) this.#bytes -= call.bytes;
+    if (!this.#queue.first || this.#isDue) return;
+    this.#isDue = true;
     // This comes later, because whatever ends this call may be about to end the queued ones too.
-    if (this.#queue.first) void Promise.resolve().then(() => this.#serve());
+    void Promise.resolve().then(() => {
+      this.#isDue = false;
+      this.#serve();
+    });
+  }
+
+  /** Notes the time that the cluster has needed for a call. */
+  onAnswer(call: Call, latency: number): void {
+    this.#congestion.onAnswer(latency, call.bytes);
+  }
+
+  /** Notes that the caller's signal has ended a call. */
+  onAbort(call: Call): void {
+    // A signal that ends many calls stands for one caller.
+    if (call.request.signal === this.#lastAborted) return;
+    this.#lastAborted = call.request.signal;
+    const time = now();
+    const age = this.#timeInQueue(call, time);
+    this.#congestion.onAbort({ age, bytes: call.bytes, wasSent: !call.leaveQueue }, time);
+  }
+
+  #isHopeless({ request, startedAt, limit }: Call, oldest: Call): boolean {
+    if (this.#congestion.isActive(startedAt)) return request.signal !== undefined && this.isShedding(startedAt);
+    return this.#timeInQueue(oldest, startedAt) > limit / 4;
+  }
+
+  #timeInQueue(call: Call, time: number): number {
+    return time - Math.max(call.startedAt, this.#outlet.connectedSince());
   }
 
   #admit(call: Call): void {
     this.#counted.add(call);
     this.#bytes += call.bytes;
-    this.#start(call);
+    this.#outlet.start(call);
   }
 
   #serve(): void {
-    for (let call = this.#queue.first; call && this.#bytes < this.#maxBytes; call = this.#queue.first) {
+    const time = now();
+    while (this.#queue.first && this.#bytes < this.#congestion.size(time)) {
+      const takesNewest = this.#congestion.isActive(time) && ++this.#turns % TURN_OF_OLDEST !== 0;
+      const call = (takesNewest ? this.#queue.last : this.#queue.first) as Call;
       call.leaveQueue?.();
       call.leaveQueue = undefined;
-      this.#admit(call);
+      if (this.#timeInQueue(call, time) > call.limit / 2) this.#outlet.refuse(call);
+      else this.#admit(call);
     }
-    if (!this.#queue.first || !this.#probe || this.#probing) return;
+    if (this.#queue.first && !this.#probing) void this.#passWaits(this.#queue.first);
+  }
+
+  async #passWaits(next: Call): Promise<void> {
+    if (!this.#probe) return;
     this.#probing = true;
     const earlier = [...this.#counted];
-    const pass = () => {
-      this.#probing = false;
-      for (const call of earlier) this.delete(call);
-    };
-    this.#probe(this.#queue.first).then(pass, pass);
+    // A probe overtakes the writes that a leader has queued. If callers may give up, those get time to be answered.
+    const mayGiveUp = next.request.signal !== undefined || Number.isFinite(next.limit);
+    const hold = mayGiveUp && sleep(Math.min(2 * this.#congestion.latency, MAX_HOLD));
+    await Promise.allSettled([this.#probe(next), hold]);
+    this.#probing = false;
+    for (const call of earlier) this.delete(call);
   }
 }

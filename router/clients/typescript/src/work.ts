@@ -10,6 +10,7 @@ import type { Guard } from "./guard.js";
 
 interface Run {
   readonly work: Work;
+  readonly guard: Guard;
   /** The runs from which this one was started. */
   readonly outer: readonly Run[];
   ended: boolean;
@@ -25,6 +26,12 @@ export function outsideWork<T>(callback: () => T): T {
 function runsOfCaller(): Run[] {
   const run = current.getStore();
   return run ? [run, ...run.outer].filter(({ ended }) => !ended) : [];
+}
+
+/** @internal Returns the guards under whose callbacks the caller runs. */
+export function guardsOfCaller(): Guard[] {
+  const runs = runsOfCaller();
+  return runs.length > 0 ? [...new Set(runs.map(({ guard }) => guard))] : [];
 }
 
 /** The callbacks that run under the guards of one session. */
@@ -46,8 +53,8 @@ export class Work {
     if (this.isRunning) await new Promise<void>((resolve) => this.#onStopped.push(resolve));
   }
 
-  async run<T>(callback: () => T): Promise<Awaited<T>> {
-    const run = { work: this, outer: runsOfCaller(), ended: false };
+  async run<T>(guard: Guard, callback: () => T): Promise<Awaited<T>> {
+    const run = { work: this, guard, outer: runsOfCaller(), ended: false };
     this.#count++;
     try {
       return await current.run(run, callback);
@@ -58,10 +65,19 @@ export class Work {
   }
 }
 
-/** Runs `callback`, then releases the guard. If it returns a generator, the guard is held until that is done. */
-export function runGuarded<G extends Guard, T>(guard: G, callback: (guard: G) => T): Promise<Awaited<T>> {
+/**
+ * Runs `callback`, then releases the guard. If it returns a generator, the guard is held until that is done.
+ *
+ * @param signal - The signal of the request, which also limits the wait for the release.
+ */
+export function runGuarded<G extends Guard, T>(
+  guard: G,
+  callback: (guard: G) => T,
+  signal?: AbortSignal,
+): Promise<Awaited<T>> {
+  guard.limitRelease(signal);
   // The release is part of the work, so that a close waits for it.
-  return guard.work.run(async () => {
+  return guard.work.run(guard, async () => {
     const result = await step(guard, () => callback(guard));
     if (!types.isGeneratorObject(result)) await guard.release();
     else if (Symbol.asyncIterator in result) holdAsync(guard, result as unknown as AsyncGenerator);
@@ -98,7 +114,7 @@ function holdAsync(guard: Guard, generator: AsyncGenerator): void {
     generator[method] = async (value?: unknown) => {
       if (guard.released) return resume(value);
       if (guard.state === "lost") await finish(undefined);
-      const result = await guard.work.run(() => step(guard, () => resume(value)));
+      const result = await guard.work.run(guard, () => step(guard, () => resume(value)));
       if (result.done) await guard.release();
       return result;
     };

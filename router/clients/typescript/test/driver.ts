@@ -1,5 +1,6 @@
 // Lets the clients' test suite drive this client. The protocol is in ../../suite/README.md.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -7,12 +8,14 @@ import {
   type CacheEntries,
   type ConfigEntry,
   type Guard,
+  type Health,
   hasCode,
   type Instance,
   type Kind,
   type Leadership,
   type Lock,
   type LockMode,
+  type Registration,
   Wardlock,
   WardlockError,
 } from "wardlock";
@@ -22,7 +25,7 @@ interface Command {
   id: number;
   op: string;
   of: number;
-  addresses: string[];
+  addresses?: string[];
   inOrder?: boolean;
   clientId: string;
   ttlMs: number;
@@ -35,6 +38,12 @@ interface Command {
   permits?: number;
   hierarchy?: boolean;
   leaseMs?: number;
+  priority?: number;
+  deadlineMs: number;
+  workMs?: number;
+  nested?: string;
+  spawned?: boolean;
+  health?: Health;
   candidate: string;
   path: string;
   from: string;
@@ -62,6 +71,7 @@ interface Command {
 const objects = new Map<number, unknown>();
 const running = new Map<number, AbortController>();
 const limit = { timeout: 60_000 };
+const asIndependentTask = AsyncLocalStorage.snapshot();
 
 function print(message: object): void {
   process.stdout.write(`${JSON.stringify(message)}\n`);
@@ -155,12 +165,45 @@ async function copy({ config }: Wardlock, { from, to }: Command): Promise<object
   return { same: succeeded };
 }
 
+function connect(command: Command): Wardlock {
+  const { addresses, inOrder, clientId, ttlMs: ttl, stopTimeoutMs: stopTimeout, certs, tokenFile } = command;
+  try {
+    return new Wardlock(addresses, { inOrder, clientId, ttl, stopTimeout, certs, tokenFile });
+  } catch (error) {
+    throw error instanceof TypeError ? new WardlockError("invalid", error.message) : error;
+  }
+}
+
+/** Serves one request of a service that has a deadline. */
+async function order({ locks }: Wardlock, { name, deadlineMs, workMs }: Command): Promise<object> {
+  const start = performance.now();
+  const signal = AbortSignal.timeout(deadlineMs);
+  let outcome: string | undefined;
+  try {
+    await locks.request(name, { signal, wait: 0.6 * deadlineMs }, async (lock) => {
+      if (workMs) await sleep(workMs, undefined, { signal: AbortSignal.any([signal, lock.signal]) });
+      outcome = "done";
+    });
+  } catch (error) {
+    const failure = signal.aborted ? "unavailable" : "lock-lost";
+    outcome ??= error instanceof WardlockError ? error.code : failure;
+  }
+  return { outcome, tookMs: Math.ceil(performance.now() - start) };
+}
+
+async function nest({ locks }: Wardlock, id: number, name: string): Promise<void> {
+  const code = await locks.request(name, () => "ok").catch((error) => error.code);
+  print({ id, event: "nested", code });
+}
+
 async function run(command: Command, signal: AbortSignal): Promise<unknown> {
   const { id, name, path, value, service, waitMs: wait, leaseMs: lease } = command;
   const target = objects.get(command.of);
   const client = target as Wardlock;
   const work = async (guard: Guard) => {
     print({ id, event: "began", atMs: Date.now() });
+    if (command.nested && command.spawned) void asIndependentTask(nest, client, id, command.nested);
+    else if (command.nested) await nest(client, id, command.nested);
     if (command.closes) await client.close();
     await sleep(command.runMs, undefined, { signal: guard.signal }).catch(() => {});
     await sleep(command.stopMs);
@@ -182,18 +225,17 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
     }
     case "resetJob":
       return client.locks.resetJob(name);
-    case "connect": {
-      const { addresses, inOrder, clientId, ttlMs: ttl, stopTimeoutMs: stopTimeout, certs, tokenFile } = command;
-      objects.set(id, new Wardlock(addresses, { inOrder, clientId, ttl, stopTimeout, certs, tokenFile }));
+    case "order":
+      return order(client, command);
+    case "connect":
+      objects.set(id, connect(command));
       return;
-    }
     case "close":
       return client.close();
     case "lock": {
-      const { mode, permits, hierarchy } = command;
-      return {
-        token: track(id, await client.locks.acquire(name, { signal, wait, mode, permits, hierarchy, lease })).token,
-      };
+      const { mode, permits, hierarchy, priority } = command;
+      const options = { signal, wait, mode, permits, hierarchy, priority, lease };
+      return { token: track(id, await client.locks.acquire(name, options)).token };
     }
     case "lockAll": {
       const { tokens } = track(id, await client.locks.acquire(command.names, { signal, wait }));
@@ -240,10 +282,12 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       return { succeeded };
     }
     case "register": {
-      const { instance, address, port } = command;
-      objects.set(id, await client.services.register(service, instance, { address, port }, limit));
+      const { instance, address, port, health } = command;
+      track(id, await client.services.register(service, instance, { address, port, health }, limit));
       return;
     }
+    case "setHealth":
+      return (target as Registration).update({ health: command.health }, limit);
     case "instances": {
       const { items } = await client.services.instances(service, limit);
       return { instances: items.map((instance) => instance.instanceId) };

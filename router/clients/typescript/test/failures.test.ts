@@ -26,7 +26,7 @@ const answering = (t: TestContext, status: number) =>
 describe("failures", { concurrency: true }, () => {
   test("wrong arguments are named", async (t) => {
     assert.throws(() => new Wardlock("wl1:7400"), /"wl1:7400" is not the URL of a gateway/);
-    assert.throws(() => new Wardlock([]), /must be the URL of a gateway/);
+    assert.throws(() => new Wardlock([7400] as never), /must be the URL of a gateway/);
     const { url, messages } = await mockGateway(t, () => ok);
     assert.throws(() => new Wardlock(url, { ttl: 10 }), /ttl must be a number of milliseconds, at least 1000/);
     const { locks } = new Wardlock(url);

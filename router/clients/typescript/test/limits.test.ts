@@ -144,8 +144,8 @@ describe("many tasks", () => {
     );
     await assert.rejects(connect(url).services.register("web", "1", address, { signal: controller.signal }));
     await eventually(() => messages.flat().some(({ method }) => method === "DELETE"));
-    const [, first, , second] = messages.flat();
-    assert.deepEqual([second?.method, second?.key], ["PUT", first?.key]);
+    const [first, second] = messages.flat().filter(({ method }) => method === "PUT");
+    assert.equal(second?.key, first?.key ?? assert.fail());
   });
 
   test("a registration that is aborted is not repeated over a successor", async (t) => {
@@ -219,22 +219,20 @@ describe("time limits", () => {
     const lock = await (await client.openSession()).locks.acquire("silent/converted");
     relay.silent = true;
     const fresh = connect(relay.url);
-    const unknown = [
+    const converted = outcome(lock.convert("shared", { wait: 100 }), 5100);
+    const others = [
       outcome(client.locks.acquire("silent/a", { wait: 1000 }), 2000),
       outcome(client.locks.acquire("silent/b", { wait: 0 }), 5000),
       outcome(client.elections.campaign("silent/c", { wait: 1000 }), 2000),
-      outcome(lock.convert("shared", { wait: 100 }), 5100),
-    ];
-    const unsent = [
       ...times(20, () => outcome(client.locks.acquire("silent/mine", { wait: 1000 }), 2000)),
       outcome(fresh.locks.acquire("silent/d", { wait: 1000 }), 2000),
       outcome(fresh.services.register("silent", "1", address, { timeout: 500 }), 500),
       outcome(lock.renew(60_000, { timeout: 100 }), 100),
     ];
-    const codes = [new Set(await Promise.all(unknown)), new Set(await Promise.all(unsent))];
+    const codes = [await converted, new Set(await Promise.all(others))];
     relay.silent = false;
     relay.disconnect();
-    assert.deepEqual(codes, [new Set(["outcome-unknown"]), new Set(["unavailable"])]);
+    assert.deepEqual(codes, ["outcome-unknown", new Set(["unavailable"])]);
     assert.equal(lock.state, "lost");
   });
 

@@ -100,6 +100,40 @@ describe("a registration", { concurrency: true }, () => {
     await eventually(async () => (await listed("rivals"))[0]?.port === 82);
   });
 
+  test("returns after a successor that has come and gone between two checks", async () => {
+    await using client = new Wardlock(cluster.url, { ttl: 600_000 });
+    await using first = await client.services.register("rollback", "1", spec);
+    await (await observer.services.register("rollback", "1", { ...spec, port: 81 })).release();
+    await eventually(async () => (await listed("rollback"))[0]?.port === 80 && first.state === "held");
+  });
+
+  test("is released without an error just after a successor has taken its id", async () => {
+    await using client = new Wardlock(cluster.url, { ttl: 600_000 });
+    const first = await client.services.register("deploy", "1", spec);
+    await using _ = await observer.services.register("deploy", "1", { ...spec, port: 81 });
+    await first.release();
+    assert.equal((await listed("deploy"))[0]?.port, 81);
+  });
+
+  test("is not brought back by an update after an operator's removal", async () => {
+    const registration = await observer.services.register("removed", "1", spec);
+    await observer.call("DELETE", "/services/removed/instances/1");
+    await assert.rejects(registration.update({ weight: 2 }), { code: "lock-lost", message: /an operator/ });
+    assert.deepEqual(await listed("removed"), []);
+  });
+
+  test("never goes missing while its lost session is replaced and deleted", async (t) => {
+    const { client, registration, heal } = await cutOff(t, "steady");
+    const lost = await sessionOf("steady");
+    const watch = observer.watch({ service: "steady" });
+    await watch.ready;
+    heal();
+    await once(registration, "recovered");
+    await eventually(() => observer.call("GET", `/sessions/${lost}`).then(() => false, Boolean));
+    assert.equal((await watch[Symbol.asyncIterator]().next()).value.event, "registered");
+    await client.close();
+  });
+
   test("ends with its explicit session", async () => {
     await using session = await observer.openSession();
     const registration = await session.services.register("explicit", "1", spec);

@@ -114,3 +114,37 @@ test("a gateway that closes every socket is not asked in a tight loop", async (t
   await assert.rejects(client.config.get("a", { timeout: 1500 }), { code: "unavailable" });
   assert(agents.length <= 12, `${agents.length} sockets`);
 });
+
+const MOVE = JSON.stringify([{ id: null, move: true }]);
+
+test("a client that is asked to move keeps its socket until another one is ready", async (t) => {
+  let readiness = problem(503, "unavailable");
+  const { url, sockets } = await mockGateway(t, ({ path }, socket) =>
+    path === "/readyz" ? readiness : { status: 200, body: { version: sockets.indexOf(socket) } },
+  );
+  const events: ClientEvent["kind"][] = [];
+  await using client = new Wardlock(url, { onEvent: ({ kind }) => events.push(kind) });
+  const socketInUse = async () => (await client.config.get("a"))?.version;
+  const hasClosed = (index: number) => eventually(() => sockets[index]?.readyState === WebSocket.CLOSED);
+  await socketInUse();
+
+  sockets[0]?.send(MOVE);
+  await hasClosed(1);
+  assert.equal(await socketInUse(), 0);
+
+  readiness = ok;
+  sockets[0]?.send(MOVE);
+  await hasClosed(0);
+  assert.equal(await socketInUse(), 2);
+  await eventually(() => events.length >= 2);
+  assert.deepEqual(events, ["connected", "connected"]);
+});
+
+test("a client keeps a socket that refuses calls while no other gateway is ready", async (t) => {
+  const current = await mockGateway(t, () => problem(503, "unavailable"));
+  const other = await mockGateway(t, () => problem(503, "unavailable"));
+  await using client = new Wardlock([current.url, other.url], { inOrder: true });
+  await assert.rejects(client.config.get("a"), { code: "unavailable" });
+  assert.equal(current.sockets[0]?.readyState, WebSocket.OPEN);
+  assert(other.messages.flat().every(({ path }) => path === "/readyz"));
+});

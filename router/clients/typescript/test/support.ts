@@ -99,6 +99,7 @@ export interface MockCall {
   method: string;
   path: string;
   key?: string;
+  timeout?: string;
   body?: Record<string, unknown>;
   attached?: number;
   /** Its attached bytes. */
@@ -115,7 +116,7 @@ export function sendAnswers(socket: WebSocket, answers: ({ id: number } & Partia
   socket.send(attached.length > 0 ? Buffer.concat([Buffer.from(`${json}\0`), attached]) : json);
 }
 
-function readCalls(message: Buffer): (MockCall & { abandon?: boolean })[] {
+function readCalls(message: Buffer): (MockCall & { abandon?: boolean; drain?: boolean; failed?: number })[] {
   const end = message.includes(0) ? message.indexOf(0) : message.length;
   let rest = message.subarray(end + 1);
   return JSON.parse(message.toString("utf8", 0, end)).map((call: MockCall) => {
@@ -136,12 +137,18 @@ export async function mockGateway(t: TestContext, answer: (call: MockCall, socke
   const tokens: (string | undefined)[] = [];
   const agents: (string | undefined)[] = [];
   const abandoned: number[] = [];
+  /** The counts of the items `failed`. */
+  const failed: number[] = [];
+  const sockets: WebSocket[] = [];
   server.on("connection", (socket, request) => {
+    sockets.push(socket);
     tokens.push(request.headers.authorization);
     agents.push(request.headers["user-agent"]);
     socket.on("message", (data) => {
       const items = readCalls(data as Buffer);
       abandoned.push(...items.filter(({ abandon }) => abandon).map(({ id }) => id));
+      failed.push(...items.flatMap((item) => item.failed ?? []));
+      if (items.some(({ drain }) => drain)) socket.close(1001);
       const calls = items.filter(({ path }) => path);
       messages.push(calls);
       const answers = calls.map((call) => ({ id: call.id, ...answer(call, socket) }));
@@ -156,5 +163,6 @@ export async function mockGateway(t: TestContext, answer: (call: MockCall, socke
     server.close();
   });
   await once(server, "listening");
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, messages, tokens, agents, abandoned };
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return { url, messages, tokens, agents, abandoned, failed, sockets };
 }
