@@ -173,7 +173,7 @@ def test_tasks_are_refused_at_once_while_others_give_up_in_the_queue(
         await asyncio.to_thread(eventually, lambda: len(relayed._link.acquires._queue) == 2)
         await asyncio.sleep(0.05)
         tasks[1].cancel()
-        await asyncio.to_thread(eventually, relayed._link.acquires.shed)
+        await asyncio.to_thread(eventually, lambda: relayed._link.acquires.shed(int))
         with pytest.raises(wardlock.Unavailable, match="overloaded"):
             async with relayed.lock(name, wait=0.03):
                 pass

@@ -113,7 +113,7 @@ class Request[G: Guard]:
     async def __aenter__(self) -> G:
         alive = lifetime(scope := entering(self))
         pool, wait = self._locker._pool, self._wait
-        if patience := pool.link.acquires.shed():
+        if patience := pool.link.acquires.shed(pool.link.runner.backlog):
             wait -= await self._stay_away(pool.link, patience)
         guard = await pool.link.runner.call_async(lambda: self._acquire(wait, alive, pool))
         return await self._enter(scope, asyncio.current_task(), guard).__aenter__()
@@ -136,7 +136,7 @@ class Request[G: Guard]:
                 raise overloaded(self._label)
             await asyncio.sleep(patience)
         except BaseException:
-            link.runner.post(link.count_failure)
+            link.count_failure()
             if link.runner.hook:
                 link.runner.emit(ClientEvent("waited", self._label, duration=now() - start), copy_context())
             raise

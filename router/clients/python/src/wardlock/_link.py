@@ -82,6 +82,7 @@ class Link:
         self._overflow: Link | None = None
         self._last_served = self._budget_full_at = -math.inf
         self._refusals = self._unreported = 0
+        self._will_report = False
 
     @property
     def connected(self) -> bool:
@@ -141,10 +142,11 @@ class Link:
                 window.leave(call)
 
     def count_failure(self) -> None:
-        """Have a gateway count a failed acquire that none has seen, so that the dashboards show it."""
+        """Have a gateway count a failed acquire that none has seen, for the dashboards. Any thread may call this."""
         self._unreported += 1
-        if self._unreported == 1:
-            self.runner.loop.call_later(REPORT_DELAY, self._report_failures)
+        if not self._will_report:
+            self._will_report = True
+            self.runner.post(lambda: self.runner.loop.call_later(REPORT_DELAY, self._report_failures))
 
     def limit_wait(self, wait: asyncio.Future[None]) -> None:
         """End a caller's wait after the usual time without service. Its call goes on."""
@@ -196,9 +198,10 @@ class Link:
             self._socket.write_soon()
 
     def _report_failures(self) -> None:
+        self._will_report = False
         if self._socket and self._unreported:
-            self._notify(b'{"id":%d,"failed":%d}' % (next(self._ids), min(self._unreported, MAX_REPORTED)))
-            self._unreported = 0
+            count, self._unreported = self._unreported, 0
+            self._notify(b'{"id":%d,"failed":%d}' % (next(self._ids), min(count, MAX_REPORTED)))
 
     def _set_timers(self) -> None:
         calls, self._untimed, self._timer = self._untimed, set(), None

@@ -108,6 +108,10 @@ class Runner:
         """Return whether the I/O thread takes an operation."""
         return not self.closed or (cleanup and self.is_closing())
 
+    def backlog(self) -> int:
+        """Return the number of operations that the I/O thread has not begun yet."""
+        return len(self.loop.mailbox.callbacks)
+
     def check(self) -> None:
         if reason := self.closed:
             raise Closed(reason)

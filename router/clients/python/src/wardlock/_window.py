@@ -21,6 +21,8 @@ MIN_PATIENCE = 0.02
 """A call that is cancelled earlier says nothing about the length of the queue."""
 HURRY = 1.0
 """The time for which a window hurries after a cancellation, and the longest patience that it assumes."""
+MAX_BACKLOG = 64
+"""The number of operations from which the way to the I/O thread counts as a part of the queue."""
 OLDEST_TURN = 16
 """Even then the oldest call gets one in this many places, so that none starves."""
 
@@ -52,9 +54,14 @@ class Window:
             return False
         return time - max(next(iter(self._queue.values())), self.connected_at) > limit / 4
 
-    def shed(self) -> float:
-        """Return the patience of the callers if they give up before a new call would be served, and otherwise 0."""
-        if not self._queue or (time := now()) >= self._hurry_until or self.connected_at == math.inf:
+    def shed(self, backlog: Callable[[], int]) -> float:
+        """Return the patience of the callers if they give up before a new call would be served, and otherwise 0.
+
+        `backlog` counts the operations that the I/O thread has not begun yet.
+        """
+        if (time := now()) >= self._hurry_until or self.connected_at == math.inf:
+            return 0
+        if not self._queue and backlog() < MAX_BACKLOG:
             return 0
         self._hurry_until = time + HURRY  # Calls that are kept away are not cancelled, but the overload goes on.
         return self._patience
