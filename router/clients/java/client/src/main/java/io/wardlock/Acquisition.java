@@ -8,8 +8,8 @@ import java.util.concurrent.Executor;
 import java.util.function.UnaryOperator;
 
 /**
- * The way of a claim: it gets a session from the pool, sends its request, and ends with a guard or with an error. It
- * belongs to the loop.
+ * The way of a claim: it gets a session from the pool, sends its request, and ends with a guard or with an error. Once
+ * it has begun, it belongs to the loop.
  *
  * <p>Whenever it ends without a guard, it undoes a request that may have reached the cluster (rule 6). Its names stay
  * reserved in the session until that is done.
@@ -21,12 +21,19 @@ final class Acquisition<G extends Guard> {
     static final Duration RESPONSE_TIMEOUT = Duration.ofMillis(900);
     /** The same for a request without a wait, which has 5 seconds in all. */
     private static final Duration TRY_TIMEOUT = Duration.ofMillis(4900);
+    /** A caller that cancels sooner has changed its mind, and has not suffered from a failure. */
+    private static final Duration MIN_FAILED_WAIT = Duration.ofMillis(100);
+    /** No caller sees this error, so one instance saves the stack traces in an overload. */
+    private static final WardlockException WITHDRAWN = WardlockException.of("cancelled", "the caller gave up", null);
 
     /** Completing this from outside, with any value or error, cancels the acquisition. */
     final CompletableFuture<G> result = new CompletableFuture<>();
     final List<Claim.Key> keys;
     final Claim<G> claim;
     final Moment began = Moment.now();
+    final long priority;
+    /** Its place among the acquisitions with the same priority. */
+    long arrival;
 
     private final Pool pool;
     private final Executor delivery;
@@ -38,6 +45,8 @@ final class Acquisition<G extends Guard> {
     /** Its turn, while it waits for the session to open or for room on the socket. */
     private Pool.Turn unused;
     private Call call;
+    /** Whether a gateway has counted the failure of an earlier request. */
+    private boolean isKnownToGateway;
     private boolean ended;
 
     /** Creates an acquisition whose result is completed on {@code delivery}. */
@@ -51,6 +60,7 @@ final class Acquisition<G extends Guard> {
         this.claim = claim;
         this.delivery = delivery;
         this.context = context;
+        this.priority = claim.options().priority();
         this.keys = pool.keysOf(claim);
         this.waitEnd = began.plus(claim.options().maxWait());
         var limit = claim.options().maxWait().isZero() ? TRY_TIMEOUT : RESPONSE_TIMEOUT;
@@ -60,10 +70,14 @@ final class Acquisition<G extends Guard> {
 
     CompletableFuture<G> begin() {
         pool.transport.dialer.checkCaller();
-        pool.loop.execute(() -> {
-            pool.loop.whenDone(result, (guard, error) -> end(false));
-            submit();
-        });
+        long limitNanos = deadline.nanos() - began.nanos();
+        if (pool.transport.overload.refuses(limitNanos)) {
+            reportFailure();
+            reportWait(false);
+            result.completeExceptionally(Overload.error());
+        } else {
+            pool.transport.intake.add(result, limitNanos, this::arrive, () -> fail(Overload.error()));
+        }
         return result;
     }
 
@@ -89,6 +103,9 @@ final class Acquisition<G extends Guard> {
 
     void fail(WardlockException error) {
         if (!ended) {
+            if (error instanceof UnavailableException) {
+                reportFailure();
+            }
             end(false);
             delivery.execute(() -> result.completeExceptionally(error));
         }
@@ -97,6 +114,12 @@ final class Acquisition<G extends Guard> {
     @Override
     public String toString() {
         return claim.toString();
+    }
+
+    private void arrive() {
+        arrival = pool.nextArrival();
+        pool.loop.whenDone(result, (guard, error) -> onCancelled());
+        submit();
     }
 
     /** Gets in line for a request. That is safe after an earlier one, which is refused or undone. */
@@ -126,6 +149,24 @@ final class Acquisition<G extends Guard> {
         }
     }
 
+    private void onCancelled() {
+        if (!ended && began.plus(MIN_FAILED_WAIT).hasPassed() && !waitsForRival()) {
+            reportFailure();
+        }
+        end(false);
+    }
+
+    /** Returns whether the client knows the lock to be busy. For a request in flight, only the gateway knows. */
+    private boolean waitsForRival() {
+        return call == null && (unused == null ? !pool.isStalled(this) : unused.session().id() != null);
+    }
+
+    private void reportFailure() {
+        if (claim.kind() != Kind.SERVICE && !isKnownToGateway && (call == null || !call.isKnownToGateway())) {
+            pool.transport.reportFailure();
+        }
+    }
+
     private void end(boolean acquired) {
         if (ended) {
             return;
@@ -134,12 +175,16 @@ final class Acquisition<G extends Guard> {
         alarm.cancel();
         pool.withdraw(this);
         if (unused != null) {
-            giveBack(takeTurn());
+            pool.giveBack(takeTurn());
         }
         // A registration has no cancel, and its removal could overtake it. So that follows its response.
         if (call != null && (claim.kind() != Kind.SERVICE || call.firstSent == null)) {
-            call.result.cancel(false);
+            call.result.completeExceptionally(WITHDRAWN);
         }
+        reportWait(acquired);
+    }
+
+    private void reportWait(boolean acquired) {
         if (claim.kind() != Kind.SERVICE) {
             pool.loop.reporter.emit(context, () -> new ClientEvent.Waited(
                     claim.name(), Duration.ofNanos(System.nanoTime() - began.nanos()), acquired));
@@ -153,7 +198,7 @@ final class Acquisition<G extends Guard> {
         var turn = takeTurn();
         if (turn.session().isLost() || pool.isClosed()) {
             turn.session().tick();
-            giveBack(turn);
+            pool.giveBack(turn);
             submit();
         } else {
             send(turn);
@@ -167,17 +212,13 @@ final class Acquisition<G extends Guard> {
         return turn;
     }
 
-    private void giveBack(Pool.Turn turn) {
-        pool.free(turn.session(), keys);
-        pool.answered(turn);
-    }
-
     private void send(Pool.Turn turn) {
         var session = turn.session();
         var body = Json.with(claim.fields(), "sessionId", session.id());
         var sent = claim.kind() == Kind.SERVICE
                 ? new Call("PUT", claim.path(), body, deadline).keyed()
                 : new Call("POST", claim.path(), session.number(body), deadline);
+        sent.isAcquire = claim.kind() != Kind.SERVICE;
         if (isOverdue()) {
             sent.patience = Call.FAILOVER_TIMEOUT;
         } else if (pool.transport.outbox.hasRoomToWait()) {
@@ -230,17 +271,19 @@ final class Acquisition<G extends Guard> {
             pool.transport.outbox.defer(resume);
             setAlarm();
         } else {
-            giveBack(turn);
+            pool.giveBack(turn);
             refuse(error);
         }
     }
 
     private void onFailed(Pool.Turn turn, Call sent, WardlockException error) {
-        if (sent.firstSent == null || Job.isRefusal(error)) {
+        isKnownToGateway |= sent.isKnownToGateway();
+        // A set can be refused in one shard after it has reached another.
+        if (sent.firstSent == null || Job.isRefusal(error) || sent.wasTurnedAway() && claim.names().size() == 1) {
             turn.session().settle(sent);
-            giveBack(turn);
+            pool.giveBack(turn);
         } else {
-            pool.loop.whenDone(undo(turn.session(), sent), (response, _) -> giveBack(turn));
+            pool.giveBackAfter(undo(turn.session(), sent), turn);
         }
         // The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
         if (error.endsSession() || error.is("request-too-old") || error.is("cancelled")) {

@@ -47,6 +47,7 @@ final class AnswerReader {
         long id = 0;
         long status = 0;
         boolean hasMore = false;
+        boolean asksToMove = false;
         long retryAfterMs = 0;
         int length = 0;
         JsonObject body = null;
@@ -61,6 +62,7 @@ final class AnswerReader {
                 case "id" -> id = json.nextLong();
                 case "status" -> status = json.nextLong();
                 case "more" -> hasMore = json.nextBoolean();
+                case "move" -> asksToMove = json.nextBoolean();
                 case "retryAfterMs" -> retryAfterMs = json.nextLong();
                 case "attached" -> length = json.nextInt();
                 case "body" -> body = JsonParser.parseReader(json) instanceof JsonObject object ? object : null;
@@ -71,7 +73,7 @@ final class AnswerReader {
         body = Objects.requireNonNullElseGet(body, JsonObject::new);
         var attached = message.slice(offset, length);
         offset += length;
-        return new Answer(id, status, hasMore, retryAfterMs, body, values(body, attached));
+        return new Answer(id, status, hasMore, asksToMove, retryAfterMs, body, values(body, attached));
     }
 
     private static int firstZero(ByteBuffer message) {

@@ -8,7 +8,7 @@ import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * One call of the API, with all its attempts. Every attempt sends the same request (rule 5).
+ * One call of the API, with all its attempts. Every attempt sends the same request, apart from its wait (rule 5).
  *
  * <p>Its creator sets it up, and from {@link Transport#send} on it belongs to the loop. To give it up, complete its
  * {@link #result} from any thread.
@@ -36,12 +36,16 @@ final class Call {
     static final Duration FAILOVER_TIMEOUT = GIVE_UP.dividedBy(2);
     /** The time for which a change with a key is sent again: half of the time for which the cluster knows the key. */
     private static final Duration RESEND_LIMIT = Duration.ofMinutes(5);
+    /** The shortest time limit that the gateway accepts for an attempt. */
+    private static final Duration MIN_TIMEOUT = Duration.ofMillis(100);
 
     final CompletableFuture<JsonObject> result = new CompletableFuture<>();
     final String method;
     final String path;
     /** The body, or null. */
     final JsonObject body;
+    /** The time from its creation to its first deadline. */
+    final long limitNanos;
 
     Moment deadline;
     /** The time for which the gateway may hold the call back, as in a queue. */
@@ -55,6 +59,8 @@ final class Call {
     boolean harmless;
     /** Whether closing the client gives it time to finish. */
     boolean outlivesClose;
+    /** Whether it asks for a lock or a leadership, and is cancelled if its caller gives up. */
+    boolean isAcquire;
     /** The idempotency key, or null. */
     String key;
     /** The bytes that follow its JSON, or null if its answers have their values in the JSON, too. */
@@ -68,6 +74,8 @@ final class Call {
 
     /** The id of the attempt in flight, or 0. */
     long id;
+    /** The time since which it waits for a place in its {@link Window}, in nanoseconds. */
+    long queuedAt;
     Moment firstSent;
     Moment lastSent;
     /** The time at which silence ends the connection, and whether it was already put off for this attempt. */
@@ -85,6 +93,8 @@ final class Call {
     /** Whether an earlier attempt may have changed something. */
     boolean inDoubt;
     WardlockException lastError;
+    private long lastStatus;
+    private boolean hasFailedAtGateway;
     /** The {@linkplain Answer#values values} that belong to its result. */
     List<Optional<Value>> values;
 
@@ -98,11 +108,19 @@ final class Call {
         this.body = body;
         this.harmless = method.equals("GET");
         this.deadline = deadline;
+        this.limitNanos = deadline.nanosLeft();
     }
 
     /** Adds an idempotency key. */
     Call keyed() {
         key = UUID.randomUUID().toString();
+        return this;
+    }
+
+    /** Lets it go on through an outage until its deadline, and while the client closes. */
+    Call untilAnswered() {
+        persistent = true;
+        outlivesClose = true;
         return this;
     }
 
@@ -112,7 +130,7 @@ final class Call {
         return this;
     }
 
-    /** Lets it wait in a lock's queue. The first attempt sets the field, so connecting does not prolong the wait. */
+    /** Lets it wait in a lock's queue. Each attempt sets the field, so neither connecting nor a retry adds time. */
     Call waitingUntil(Moment end) {
         waitEnd = end;
         return in(Outbox.Lane.WAIT);
@@ -145,6 +163,26 @@ final class Call {
         inDoubt |= !harmless;
     }
 
+    void onStatus(long status) {
+        lastStatus = status;
+        hasFailedAtGateway |= status >= 500;
+    }
+
+    void onGivenUpInFlight() {
+        doubt();
+        hasFailedAtGateway = true;
+    }
+
+    /** Returns whether a gateway counts it in its metrics if it ends now. */
+    boolean isKnownToGateway() {
+        return id != 0 || hasFailedAtGateway;
+    }
+
+    /** Returns whether all its attempts were refused before they had an effect. */
+    boolean wasTurnedAway() {
+        return id == 0 && !inDoubt && lastStatus == 503;
+    }
+
     /** Notes that there has been no service since {@code moment}, unless that was already known. */
     void unservedSince(Moment moment) {
         if (giveUpAt == null) {
@@ -166,6 +204,29 @@ final class Call {
         return !persistent && !inDoubt;
     }
 
+    /** Returns whether the client may refuse it in an overload. */
+    boolean mayBeShed() {
+        return mayGiveUp() && lane.isSheddable();
+    }
+
+    /** Returns whether a retry after this pause would have less than half of the time limit. */
+    boolean isLateAfter(Duration pause) {
+        return System.nanoTime() - firstSent.nanos() + pause.toNanos() > limitNanos / 2;
+    }
+
+    /** Returns the best explanation for the lack of a definite response. {@code dialError} may be null. */
+    WardlockException explainTimeout(WardlockException dialError) {
+        var cause = dialError == null ? lastError : dialError;
+        var reason = cause == null ? "there was no response in time" : cause.getMessage();
+        if (inDoubt && !isAcquire) {
+            var message = method + " " + path + " may or may not have been applied: " + reason;
+            return WardlockException.of("outcome-unknown", message, cause);
+        } else if (cause == null || cause instanceof OutcomeUnknownException) {
+            return WardlockException.of("unavailable", reason, cause);
+        }
+        return cause.field("status").orElse("").equals("503") ? cause.withCode("unavailable") : cause;
+    }
+
     /** Whether the cluster may no longer recognize a retry. The upkeep of a registration goes on regardless. */
     boolean mayOutliveKey() {
         return inDoubt && key != null && !persistent && wait.isZero() && firstSent.plus(RESEND_LIMIT).hasPassed();
@@ -177,12 +238,12 @@ final class Call {
         lastSent = now;
         if (firstSent == null) {
             firstSent = now;
-            if (waitEnd != null) {
-                // Rounding up keeps the wait from ending early.
-                long millis = Math.max(0, waitEnd.nanosLeft() + 999_999) / 1_000_000;
-                wait = Moment.min(Duration.ofMillis(millis), Acquisition.MAX_WAIT);
-                body.add("wait", Json.element(wait));
-            }
+        }
+        if (waitEnd != null) {
+            // Rounding up keeps the wait from ending early.
+            long millis = Math.max(1, (waitEnd.nanosLeft() + 999_999) / 1_000_000);
+            wait = Moment.min(Duration.ofMillis(millis), Acquisition.MAX_WAIT);
+            body.add("wait", Json.element(wait));
         }
         answerBy = now.plus(wait).plus(receiver == null ? patience : receiver.maxSilence(false));
         probeAt = receiver == null ? null : now.plus(PATIENCE);
@@ -190,9 +251,19 @@ final class Call {
         hasAnswer = false;
         var target = receiver == null ? path : receiver.onAttempt();
         var item = Json.object("id", id, "method", method, "path", target, "body", body, "key", key);
+        long nanosLeft = deadline.nanos() - now.nanos();
+        if (nanosLeft < GIVE_UP.toNanos() && !harmless && !persistent) {
+            item.add("timeout", Json.element(timeoutFor(Duration.ofNanos(nanosLeft))));
+        }
         if (attached != null) {
             item.addProperty("attached", Message.lengthOf(attached));
         }
         return Json.text(item);
+    }
+
+    /** The cluster refuses a change that it cannot commit in this time. Only an acquire can do without that answer. */
+    private Duration timeoutFor(Duration left) {
+        var timeout = isAcquire ? left.minus(wait) : left.minus(wait).multipliedBy(9).dividedBy(10);
+        return timeout.compareTo(MIN_TIMEOUT) < 0 ? MIN_TIMEOUT : timeout;
     }
 }

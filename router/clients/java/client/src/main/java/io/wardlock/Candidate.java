@@ -86,6 +86,7 @@ final class Candidate {
             Blocking.await(outcome, Long.MAX_VALUE);
             return outcome.join();
         } catch (InterruptedException e) {
+            run.giveUp();
             thread.interrupt();
             var error = Futures.join(outcome).error();
             var cancelled = Futures.interrupted(e);

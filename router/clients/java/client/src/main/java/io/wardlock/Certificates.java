@@ -12,6 +12,7 @@ import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.PublicKey;
 import java.security.cert.Certificate;
+import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.security.spec.InvalidKeySpecException;
 import java.security.spec.PKCS8EncodedKeySpec;
@@ -26,7 +27,7 @@ import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
-/** Makes a TLS context from a directory of PEM files, and a new one when they have changed. */
+/** Makes a TLS context from a directory of PEM or DER files, and a new one when they have changed. */
 final class Certificates implements Supplier<SSLContext> {
     private static final int INTEGER = 0x02;
     private static final int OCTET_STRING = 0x04;
@@ -58,6 +59,7 @@ final class Certificates implements Supplier<SSLContext> {
         }
     }
 
+    /** Returns the bytes of a file as characters. */
     private String read(String file) throws IOException {
         return Files.readString(directory.resolve(file), StandardCharsets.ISO_8859_1);
     }
@@ -89,22 +91,35 @@ final class Certificates implements Supplier<SSLContext> {
         return store;
     }
 
-    private static Certificate[] certificates(String file, String pem) throws GeneralSecurityException {
+    private static Certificate[] certificates(String file, String content) throws GeneralSecurityException {
         var certificates = new ArrayList<Certificate>();
         var factory = CertificateFactory.getInstance("X.509");
-        for (var der : blocks(file, pem, "CERTIFICATE")) {
-            certificates.add(factory.generateCertificate(new ByteArrayInputStream(der)));
+        for (var der : blocks(file, content, "CERTIFICATE")) {
+            try {
+                certificates.add(factory.generateCertificate(new ByteArrayInputStream(der)));
+            } catch (CertificateException e) {
+                throw new CertificateException(file + " has an invalid certificate: " + e.getMessage(), e);
+            }
         }
         return certificates.toArray(Certificate[]::new);
     }
 
-    private static PrivateKey privateKey(String pem, PublicKey publicKey) throws GeneralSecurityException {
-        if (pem.contains("ENCRYPTED")) {
+    private static PrivateKey privateKey(String content, PublicKey publicKey) throws GeneralSecurityException {
+        if (ascii(content).contains("ENCRYPTED")) {
             throw new InvalidKeySpecException("client.key must not have a passphrase");
         }
-        var der = blocks("client.key", pem, "(?:RSA |EC )?PRIVATE KEY").get(0);
-        var pkcs8 = pem.contains("BEGIN PRIVATE KEY") ? der : wrap(der, publicKey);
-        return KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(new PKCS8EncodedKeySpec(pkcs8));
+        var der = blocks("client.key", content, "(?:RSA |EC )?PRIVATE KEY").getFirst();
+        var factory = KeyFactory.getInstance(publicKey.getAlgorithm());
+        // DER has no label that names the format.
+        for (var pkcs8 : List.of(der, wrap(der, publicKey))) {
+            try {
+                return factory.generatePrivate(new PKCS8EncodedKeySpec(pkcs8));
+            } catch (InvalidKeySpecException e) {
+                continue;
+            }
+        }
+        throw new InvalidKeySpecException("client.key is no " + publicKey.getAlgorithm()
+                + " key in PKCS#8, PKCS#1 or SEC1 format without a passphrase");
     }
 
     /**
@@ -133,13 +148,27 @@ final class Certificates implements Supplier<SSLContext> {
         return out.toByteArray();
     }
 
-    private static List<byte[]> blocks(String file, String pem, String label) throws GeneralSecurityException {
-        var blocks = Pattern.compile("-----BEGIN " + label + "-----([^-]*)-----END").matcher(pem).results()
-                .map(block -> Base64.getMimeDecoder().decode(block.group(1)))
-                .toList();
-        if (blocks.isEmpty()) {
-            throw new GeneralSecurityException(file + " has no PEM block of the expected type");
+    /** Returns the DER of a file's PEM blocks with this label, or the whole file if it is DER. */
+    private static List<byte[]> blocks(String file, String content, String label) throws GeneralSecurityException {
+        var pem = ascii(content);
+        if (!pem.contains("-----BEGIN ") && content.indexOf(SEQUENCE) == 0) {
+            return List.of(content.getBytes(StandardCharsets.ISO_8859_1));
         }
-        return blocks;
+        try {
+            var blocks = Pattern.compile("-----BEGIN " + label + "-----([^-]*)-----END").matcher(pem).results()
+                    .map(block -> Base64.getMimeDecoder().decode(block.group(1)))
+                    .toList();
+            if (blocks.isEmpty()) {
+                throw new GeneralSecurityException(file + " is not DER, and has no PEM block of the expected type");
+            }
+            return blocks;
+        } catch (IllegalArgumentException e) {
+            throw new GeneralSecurityException(file + " has invalid Base64: " + e.getMessage(), e);
+        }
+    }
+
+    /** PEM is ASCII, so dropping all other bytes removes byte order marks and decodes UTF-16. */
+    private static String ascii(String content) {
+        return content.replaceAll("[^\\x01-\\x7f]", "");
     }
 }

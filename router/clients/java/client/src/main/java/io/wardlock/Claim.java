@@ -37,9 +37,17 @@ record Claim<G extends Guard>(
         return names.stream().map(name -> new Key(kind, name, false)).toList();
     }
 
+    boolean isInHierarchy() {
+        return fields.has("hierarchy") || options.mode().isIntent();
+    }
+
+    Mode modeOf(String name) {
+        return fields.has("locks") ? Json.list(fields, "locks", Mode::of).get(names.indexOf(name)) : options.mode();
+    }
+
     /** Returns the roots of the hierarchies in which it asks for locks. */
     Stream<Key> roots() {
-        return names.stream().filter(name -> fields.has("hierarchy") || options.mode().isIntent())
+        return names.stream().filter(name -> isInHierarchy())
                 .map(name -> new Key(kind, name.substring(0, name.indexOf('}') + 1), true))
                 .distinct();
     }

@@ -97,18 +97,19 @@ public final class Config {
 
     /** Opens a cache of the values under a prefix, by their paths. */
     public Cache<Entry> cache(String prefix) {
-        return Cache.open(client, new ValueFollower(feed(prefix, "&follow=true"), snapshotTimeout), prefix);
+        var updates = feed(Feed.Shape.VALUES, prefix, "&follow=true");
+        return Cache.open(client, new ValueFollower(updates, snapshotTimeout), prefix);
     }
 
     private Update readPrefix(String prefix, String options) {
-        try (var feed = feed(prefix, options)) {
+        try (var feed = feed(Feed.Shape.SNAPSHOT, prefix, options)) {
             return feed.first(snapshotTimeout);
         }
     }
 
-    private Feed feed(String prefix, String options) {
+    private Feed feed(Feed.Shape shape, String prefix, String options) {
         var path = "/config:snapshot?prefix=" + Json.escape(prefix) + options;
-        return new Feed(client, Feed.Shape.VALUES, path, null);
+        return new Feed(client, shape, path, null);
     }
 
     private long store(String path, Value value, Long expectedVersion) {

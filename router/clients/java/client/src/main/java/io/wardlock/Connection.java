@@ -4,6 +4,7 @@ import java.io.DataInputStream;
 import java.io.EOFException;
 import java.io.IOException;
 import java.io.OutputStream;
+import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
@@ -33,13 +34,14 @@ final class Connection {
 
     static final SecureRandom RANDOM = new SecureRandom();
 
-    /** The close code of a gateway that shuts down, or that asks its clients to spread out anew. */
+    /** The close code of a gateway that shuts down, or that has drained the socket. */
     private static final int GOING_AWAY = 1001;
     private static final int MAX_BACKLOG_BYTES = 128 << 10;
     private static final Frame NORMAL_CLOSURE =
             new Frame(Frame.CLOSE, ByteBuffer.allocate(2).putShort((short) 1000).array());
 
-    private final URI address;
+    final URI address;
+    final InetSocketAddress target;
     private final DataInputStream in;
     private final FrameWriter out;
     private final Runnable disconnect;
@@ -52,8 +54,9 @@ final class Connection {
     private boolean isWritable = true;
 
     /** Takes over the streams of an upgraded socket, which {@code disconnect} closes without blocking. */
-    Connection(URI address, DataInputStream in, OutputStream out, Runnable disconnect) {
+    Connection(URI address, InetSocketAddress target, DataInputStream in, OutputStream out, Runnable disconnect) {
         this.address = address;
+        this.target = target;
         this.in = in;
         this.out = new FrameWriter(out);
         this.disconnect = disconnect;
@@ -61,12 +64,16 @@ final class Connection {
 
     void start(Loop loop, Listener listener) {
         onWritable = () -> loop.takeTurn(listener::onWritable);
-        loop.prefer(jobs);
         loop.workers().execute(this::writeAll);
         loop.workers().execute(() -> {
             var reason = readAll(loop, listener);
             loop.executeFirst(() -> listener.onBroken(this, reason));
         });
+    }
+
+    /** Lets its writer run the loop's tasks, which make its messages. */
+    void runTasksOf(Loop loop) {
+        loop.prefer(jobs);
     }
 
     void write(Frame frame) {

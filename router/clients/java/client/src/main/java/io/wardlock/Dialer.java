@@ -4,11 +4,8 @@ import java.io.IOException;
 import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
-import java.net.Proxy;
-import java.net.ProxySelector;
 import java.net.SocketTimeoutException;
 import java.net.URI;
-import java.net.URISyntaxException;
 import java.net.URL;
 import java.net.UnknownHostException;
 import java.security.GeneralSecurityException;
@@ -29,20 +26,20 @@ final class Dialer {
 
     private final Loop loop;
     private final List<URI> addresses;
+    private final Proxies proxies;
     private final Supplier<SSLContext> tls;
     private final Supplier<String> token;
     private final ThreadLocal<Boolean> readingToken = new ThreadLocal<>();
     private final Spread<URI> gateways;
     private final Spread<InetSocketAddress> routes = new Spread<>(false);
-    /** The address of the last attempt, and its route, or null unless it has connected. */
-    private URI lastAddress;
-    private InetSocketAddress lastTarget;
-    private CompletableFuture<Connection> dialing;
+    private boolean hasDialed;
 
     /** Creates a dialer. A supplier returns null for the JDK's default context, or for no token. */
-    Dialer(Loop loop, List<URI> addresses, boolean inOrder, Supplier<SSLContext> tls, Supplier<String> token) {
+    Dialer(Loop loop, List<URI> addresses, boolean inOrder, Proxies proxies, Supplier<SSLContext> tls,
+            Supplier<String> token) {
         this.loop = loop;
         this.addresses = addresses;
+        this.proxies = proxies;
         this.gateways = new Spread<>(inOrder);
         this.tls = tls;
         this.token = token;
@@ -63,13 +60,15 @@ final class Dialer {
         return readingToken.get() != null;
     }
 
-    /** Connects to the next address. The time limit is short, and grows with each round of failures. */
-    CompletableFuture<Connection> dial(int failures) {
-        lastAddress = gateways.order(addresses).get(0);
-        lastTarget = null;
-        var dial = new Dial(lastAddress, Duration.ofMillis(1500L << Math.min(failures / size(), 2)));
-        var limit = dialing == null ? FIRST_DIAL_TIMEOUT : dial.timeout.plus(Call.GIVE_UP);
-        dialing = dial.result;
+    URI nextAddress() {
+        return gateways.order(addresses).getFirst();
+    }
+
+    /** Connects until the result is completed. The time limit is short, and grows with each round of failures. */
+    CompletableFuture<Connection> dial(URI address, int failures) {
+        var dial = new Dial(address, Duration.ofMillis(1500L << Math.min(failures / size(), 2)));
+        var limit = hasDialed ? dial.timeout.plus(Call.GIVE_UP) : FIRST_DIAL_TIMEOUT;
+        hasDialed = true;
         loop.unlessDone(dial.result, Moment.in(limit),
                 () -> dial.result.completeExceptionally(explain(dial.address, new SocketTimeoutException())));
         // Reading files, the application's token source and the name lookup can all block.
@@ -77,40 +76,21 @@ final class Dialer {
         return dial.result;
     }
 
-    /** Puts the gateway and the IP address of the last attempt or connection behind the others. */
-    void onFailure() {
-        gateways.onFailure(lastAddress);
-        if (lastTarget != null) {
-            routes.onFailure(lastTarget);
-        }
+    /** Puts a gateway behind the others. */
+    void onFailure(URI address) {
+        gateways.onFailure(address);
+    }
+
+    /** Puts the gateway and the IP address of a connection behind the others. */
+    void onFailure(Connection connection) {
+        gateways.onFailure(connection.address);
+        routes.onFailure(connection.target);
     }
 
     /** Forgets the failures, because a call was served. */
     void onServed() {
         gateways.onServed();
         routes.onServed();
-    }
-
-    void close() {
-        if (dialing != null) {
-            dialing.completeExceptionally(WardlockException.closed());
-        }
-    }
-
-    /** Parses the address of a gateway, or throws an {@link IllegalArgumentException}. */
-    static URI parse(String url) {
-        var message = "the address of a gateway must be a URL such as https://wl1:7400, not \"" + url + "\"";
-        try {
-            var text = url.strip().replaceFirst("(/api/v1)?/*$", "");
-            // The names of containers can have underscores, for which URI finds no host.
-            var plain = new URI(text.replace('_', 'x'));
-            if (plain.getHost() == null || plain.getPort() > 65_535 || !text.matches("https?://[^?#@]*")) {
-                throw new IllegalArgumentException(message);
-            }
-            return new URI(text);
-        } catch (URISyntaxException e) {
-            throw new IllegalArgumentException(message, e);
-        }
     }
 
     /** A race of the routes to one address. Its result completes on the loop. */
@@ -120,7 +100,7 @@ final class Dialer {
         final Duration timeout;
         private SSLContext context;
         private String bearer;
-        private Proxy proxy;
+        private Proxies.Choice proxy;
         private List<InetSocketAddress> targets = new ArrayList<>();
         private int failed;
         private Handshake winner;
@@ -149,11 +129,9 @@ final class Dialer {
         }
 
         private void findRoutes(URL url) throws UnknownHostException {
-            int port = url.getPort() < 0 ? url.getDefaultPort() : url.getPort();
-            var selector = ProxySelector.getDefault();
-            proxy = selector == null || isLoopback(url.getHost()) ? Proxy.NO_PROXY : selector.select(address).stream()
-                    .findFirst().filter(first -> first.type() == Proxy.Type.HTTP).orElse(Proxy.NO_PROXY);
-            if (proxy != Proxy.NO_PROXY) {
+            int port = Proxies.port(url);
+            proxy = proxies.choose(address);
+            if (!proxy.isDirect()) {
                 targets.add(InetSocketAddress.createUnresolved(url.getHost(), port));
                 return;
             }
@@ -181,7 +159,6 @@ final class Dialer {
                     loop.executeFirst(() -> {
                         if (!result.isDone()) {
                             winner = handshake;
-                            lastTarget = targets.get(index);
                             result.complete(connection);
                         }
                     });
@@ -202,12 +179,6 @@ final class Dialer {
                 result.completeExceptionally(error);
             }
         }
-    }
-
-    /** Looks up no name, because behind a proxy only the proxy may be able to. */
-    private static boolean isLoopback(String host) throws UnknownHostException {
-        return host.matches("(?i)(.*\\.)?localhost\\.?")
-                || host.matches("[0-9.]+|\\[.*") && InetAddress.getByName(host).isLoopbackAddress();
     }
 
     private String readToken() {

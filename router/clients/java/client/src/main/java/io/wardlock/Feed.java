@@ -24,14 +24,17 @@ final class Feed implements AutoCloseable {
      * @param firstSilence the silence before the first answer after which the gateway is considered dead
      * @param silence the same between two answers
      * @param canStartOver whether a call without a token makes up for all that was missed
+     * @param follows whether a call that the gateway ends must be made again
      */
-    record Shape(String tokenField, Duration firstSilence, Duration silence, boolean canStartOver) {
+    record Shape(String tokenField, Duration firstSilence, Duration silence, boolean canStartOver, boolean follows) {
         /** The gateway pauses for up to 20 s. */
-        static final Shape EVENTS = new Shape("next", Duration.ofSeconds(25), Duration.ofSeconds(25), false);
+        static final Shape EVENTS = new Shape("next", Duration.ofSeconds(25), Duration.ofSeconds(25), false, true);
         /** The gateway pauses for 4 s, and then asks the shards. */
-        static final Shape CONFIRMED_EVENTS = new Shape("next", Duration.ofSeconds(15), Duration.ofSeconds(15), false);
+        static final Shape CONFIRMED_EVENTS =
+                new Shape("next", Duration.ofSeconds(15), Duration.ofSeconds(15), false, true);
         /** The gateway allows 60 s for a large read. */
-        static final Shape VALUES = new Shape("token", Duration.ofSeconds(65), Duration.ofSeconds(25), true);
+        static final Shape VALUES = new Shape("token", Duration.ofSeconds(65), Duration.ofSeconds(25), true, true);
+        static final Shape SNAPSHOT = new Shape("token", VALUES.firstSilence, VALUES.silence, true, false);
     }
 
     private record Kept(Update update, long bytes) {
@@ -161,12 +164,15 @@ final class Feed implements AutoCloseable {
         opened.receiver = new Collector(opened);
         client.send(opened);
         call = opened;
-        opened.result.whenComplete((response, error) -> onEnded(error));
+        opened.result.whenComplete((response, error) -> onEnded(opened, response, error));
     }
 
-    private synchronized void onEnded(Throwable error) {
+    private synchronized void onEnded(Call ended, JsonObject lastAnswer, Throwable error) {
         if (error != null && WardlockException.from(error).is("closed")) {
             close();
+        } else if (lastAnswer != null && ended == call && shape.follows() && keptBytes <= MAX_KEPT_BYTES) {
+            // If this waited for a busy reader, the cluster could drop the events behind the token meanwhile.
+            open(Moment.FOREVER);
         }
         news.complete(null);
     }

@@ -2,13 +2,14 @@ package io.wardlock;
 
 import io.wardlock.internal.Blocking;
 import java.time.Duration;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.stream.Stream;
 
 /** Turns futures into blocking calls. Errors are thrown as copies, so that they have the caller's stack trace. */
 final class Futures {
+    /** The time for which a caller that has given up still waits for a release. */
+    private static final Duration GRACE = Duration.ofMillis(50);
+
     private Futures() {
     }
 
@@ -30,18 +31,27 @@ final class Futures {
     /** Waits for the result, even if the thread is interrupted. */
     static <T> T join(CompletableFuture<T> future) {
         Blocking.awaitUninterruptibly(future, Long.MAX_VALUE);
-        try {
-            return future.join();
-        } catch (CompletionException | CancellationException e) {
-            throw WardlockException.from(e).copy();
-        }
+        // The future's own join would make one more exception, which is costly in an overload.
+        return switch (future.state()) {
+            case SUCCESS -> future.resultNow();
+            case FAILED -> throw WardlockException.from(future.exceptionNow()).copy();
+            default -> throw WardlockException.of("cancelled", "the call was cancelled", null);
+        };
     }
 
-    /** Waits for a limited time, even if the thread is interrupted, and throws the future's error if it has one. */
-    static void join(CompletableFuture<?> future, Duration limit) {
-        if (Blocking.awaitUninterruptibly(future, limit.toNanos())) {
-            join(future);
+    /**
+     * Waits for a step that also finishes in the background, and returns whether it has. An interrupt shortens the
+     * wait, and stays in the thread's status.
+     */
+    static boolean awaitCleanUp(CompletableFuture<?> step, boolean isHurried) {
+        if (!isHurried) {
+            try {
+                return Blocking.await(step, Call.GIVE_UP.toNanos());
+            } catch (InterruptedException e) {
+                Thread.currentThread().interrupt();
+            }
         }
+        return Blocking.awaitUninterruptibly(step, GRACE.toNanos());
     }
 
     static CompletableFuture<Void> all(Stream<? extends CompletableFuture<?>> futures) {

@@ -73,7 +73,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             if (release != null) {
                 return State.RELEASED;
             }
-            return session.isInJeopardy() || outlivesSession() && session.isLost() ? State.JEOPARDY : State.HELD;
+            return isInJeopardy() ? State.JEOPARDY : State.HELD;
         }
     }
 
@@ -145,13 +145,18 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     }
 
     /**
-     * Releases it, even if the thread is interrupted. After 5 seconds without a response this method returns, and the
-     * release goes on in the background. Further calls do nothing.
+     * Releases it. This method waits for the response up to 5 seconds, or 50 ms once the thread is interrupted, and the
+     * release then goes on in the background. Further calls do nothing.
      *
      * @throws LockLostException if the guard was lost before, so that a part of the work may have been unprotected
      */
     @Override
     public final void close() {
+        close(false);
+    }
+
+    /** Closes it. A caller that {@code isHurried} waits no longer than one that is interrupted. */
+    final void close(boolean isHurried) {
         CompletableFuture<Void> released;
         synchronized (monitor) {
             if (release != null) {
@@ -159,7 +164,10 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             }
             released = beginRelease();
         }
-        Futures.join(released, Call.GIVE_UP);
+        if (Futures.awaitCleanUp(released, isHurried)) {
+            Futures.join(released);
+        }
+        throwIfLost();
     }
 
     @Override
@@ -177,8 +185,18 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
         return false;
     }
 
-    void onSessionLost() {
+    boolean isInJeopardy() {
+        return session.isInJeopardy();
+    }
+
+    Mode modeOf(String name) {
+        return claim.modeOf(name);
+    }
+
+    /** Reports the loss, and returns a future of the time at which the cluster may end the session. */
+    CompletableFuture<Void> onSessionLost() {
         reportLoss();
+        return Futures.all(listeners().filter(GuardedRun.class::isInstance).map(work -> work.done));
     }
 
     final Kind kind() {
@@ -194,6 +212,13 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     final LockLostException loss() {
         var reason = lossReason();
         return reason == null ? null : lostBecause(reason);
+    }
+
+    final void throwIfLost() {
+        var loss = loss();
+        if (loss != null) {
+            throw loss;
+        }
     }
 
     /** Adds a listener, or runs it in place if the loss is already reported. */
@@ -371,7 +396,7 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
                 }
                 var released = new CompletableFuture<Void>();
                 release = released;
-                session.loop.execute(() -> finishRelease(released));
+                session.loop.executeFirst(() -> finishRelease(released));
             }
             return release;
         }

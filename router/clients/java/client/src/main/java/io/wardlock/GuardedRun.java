@@ -1,10 +1,18 @@
 package io.wardlock;
 
+import io.wardlock.internal.ThreadHolds;
+import java.io.InterruptedIOException;
+import java.lang.System.Logger.Level;
+import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
 
 /** Runs work under a guard: it interrupts the work when the guard is lost, and closes the guard when the work ends. */
 final class GuardedRun<G extends Guard> extends LossListener {
     private static final ThreadLocal<GuardedRun<?>> INNERMOST = new ThreadLocal<>();
+    /** A chain of causes can have a cycle. */
+    private static final int MAX_CAUSES = 16;
 
     private final G guard;
     private GuardedRun<?> outer;
@@ -12,6 +20,9 @@ final class GuardedRun<G extends Guard> extends LossListener {
     /** Whether the thread's interrupt is ours, and so must not outlast the work. */
     private boolean interrupted;
     private boolean lost;
+    private volatile boolean hasGivenUp;
+    /** What must end between the work and the release, or null. */
+    private CompletableFuture<?> beforeRelease;
 
     GuardedRun(G guard) {
         this.guard = guard;
@@ -22,12 +33,23 @@ final class GuardedRun<G extends Guard> extends LossListener {
         return lost;
     }
 
+    /** Notes that the caller does not want to wait for the release. */
+    void giveUp() {
+        hasGivenUp = true;
+    }
+
+    /** Holds the release back until {@code step} has ended. Only the work may call this. */
+    void releaseAfter(CompletableFuture<?> step) {
+        beforeRelease = step;
+    }
+
     <T, E extends Exception> T run(Locker.Work<G, T, E> work) throws E {
         T result;
         try {
             thread = Thread.currentThread();
             outer = INNERMOST.get();
             INNERMOST.set(this);
+            ThreadHolds.add(guard);
             guard.listen(this);
             guard.check();
             result = work.run(guard);
@@ -43,24 +65,52 @@ final class GuardedRun<G extends Guard> extends LossListener {
         return result;
     }
 
-    /** Returns a future that also reports a loss, if one can take the place of {@code result}. */
+    /** Keeps the guard until the returned future completes, and makes sure that the caller hears of a loss. */
     @SuppressWarnings("unchecked")
     private <T> T holdFor(CompletableFuture<Object> rest, T result) {
         leaveThread();
         passOnInterrupt();
         thread = null;
         var outcome = new CompletableFuture<>();
+        var standIn = StandIn.of(result, outcome);
+        if (standIn == null) {
+            holdWithoutStandIn(rest, result);
+            return result;
+        }
+        rest.whenComplete((value, error) -> releaseLater().whenComplete((released, loss) -> {
+            if (loss != null && error != null) {
+                WardlockException.from(loss).addSuppressed(error);
+            }
+            Deferred.complete(outcome, value, loss != null ? loss : error);
+        }));
+        return (T) standIn;
+    }
+
+    private void holdWithoutStandIn(CompletableFuture<Object> rest, Object result) {
+        guard.lost().thenAccept(loss -> {
+            // A client that closes keeps the lock for the work, whose end only the future reveals.
+            if (!guard.outlastsClose()) {
+                StandIn.fail(result, loss);
+            }
+        });
         rest.whenComplete((value, error) -> {
-            guard.releaseAsync().whenComplete((released, loss) -> {
+            if (error != null && guard.loss() != null && !guard.outlastsClose()) {
+                // The work may still run, so the guard cleans up at its own pace, and its lock delay applies.
                 done.complete(null);
-                if (loss != null && error != null) {
-                    WardlockException.from(loss).addSuppressed(error);
+                return;
+            }
+            releaseLater().whenComplete((released, loss) -> {
+                if (loss != null && error == null) {
+                    var message = "work has returned a future that succeeded, although "
+                            + WardlockException.from(loss).getMessage();
+                    guard.session.loop.reporter.log(Level.WARNING, message, null);
                 }
-                Deferred.complete(outcome, value, loss != null ? loss : error);
             });
         });
-        // A minimal stage is of a private subclass, so no caller can have declared that.
-        return result.getClass().getNestHost() == CompletableFuture.class ? (T) outcome : result;
+    }
+
+    private CompletableFuture<Void> releaseLater() {
+        return guard.releaseAsync().whenComplete((released, loss) -> done.complete(null));
     }
 
     @Override
@@ -79,6 +129,7 @@ final class GuardedRun<G extends Guard> extends LossListener {
             }
         }
         INNERMOST.set(outer);
+        ThreadHolds.remove(guard);
     }
 
     /** One interrupt can stand for the loss of several nested guards. */
@@ -93,7 +144,7 @@ final class GuardedRun<G extends Guard> extends LossListener {
     private void end(Throwable failure) {
         leaveThread();
         try {
-            guard.close();
+            release(hasGivenUp || failure != null && !interrupted && isOutOfTime(failure));
         } catch (LockLostException loss) {
             if (failure instanceof Error) {
                 failure.addSuppressed(loss);
@@ -105,12 +156,31 @@ final class GuardedRun<G extends Guard> extends LossListener {
             lost = true;
             throw loss;
         } finally {
-            done.complete(null);
             passOnInterrupt();
             if (lost && !interrupted && failure instanceof InterruptedException) {
                 // The interrupt was not ours, and the caller does not get its exception.
                 thread.interrupt();
             }
         }
+    }
+
+    private void release(boolean isHurried) {
+        if (beforeRelease != null && !Futures.awaitCleanUp(beforeRelease, isHurried)) {
+            beforeRelease.whenComplete((value, error) -> releaseLater());
+            guard.throwIfLost();
+            return;
+        }
+        try {
+            guard.close(isHurried);
+        } finally {
+            done.complete(null);
+        }
+    }
+
+    /** Returns whether an interrupt or a timeout has ended the work. Neither leaves a trace in the thread's status. */
+    private static boolean isOutOfTime(Throwable failure) {
+        return Stream.iterate(failure, Objects::nonNull, Throwable::getCause).limit(MAX_CAUSES).anyMatch(cause ->
+                cause instanceof InterruptedException || cause instanceof InterruptedIOException
+                        || cause instanceof TimeoutException);
     }
 }

@@ -30,19 +30,25 @@ final class Handshake {
 
     private final URI address;
     private final InetSocketAddress target;
+    private final Proxies.Tunnel tunnel;
     private final Socket tcp;
 
-    Handshake(URI address, Proxy proxy, InetSocketAddress target) {
+    Handshake(URI address, Proxies.Choice proxy, InetSocketAddress target) {
         this.address = address;
         this.target = target;
-        this.tcp = new QuietSocket(proxy);
+        this.tunnel = proxy.tunnel();
+        this.tcp = new QuietSocket(proxy.jvm());
     }
 
     /** Connects, and waits up to {@code timeout} for each response. The context and the token may be null. */
     Connection run(SSLContext tls, String bearer, Duration timeout) throws IOException, GeneralSecurityException {
-        tcp.connect(target, (int) timeout.toMillis());
-        tcp.setTcpNoDelay(true);
         tcp.setSoTimeout((int) timeout.toMillis());
+        if (tunnel == null) {
+            tcp.connect(target, (int) timeout.toMillis());
+        } else {
+            openTunnel(timeout);
+        }
+        tcp.setTcpNoDelay(true);
         var socket = tls == null ? tcp : secure(tls);
         var nonce = new byte[16];
         Connection.RANDOM.nextBytes(nonce);
@@ -51,6 +57,7 @@ final class Handshake {
                 "GET " + URI.create(address.toASCIIString()).getRawPath() + "/api/v1/socket HTTP/1.1",
                 "Host: " + address.getRawAuthority(),
                 "User-Agent: wardlock-java",
+                "Wardlock-Features: move",
                 "Connection: Upgrade",
                 "Upgrade: websocket",
                 "Sec-WebSocket-Version: 13",
@@ -60,16 +67,13 @@ final class Handshake {
 
         var in = new DataInputStream(new BufferedInputStream(socket.getInputStream(), 32 << 10));
         var head = readThrough(in, "\r\n\r\n");
-        if (!head.matches("(?s)HTTP/1\\.[01] \\d{3}.*")) {
-            throw new ProtocolException("the response is not HTTP");
-        }
-        int status = Integer.parseInt(head.substring(9, 12));
+        int status = status(head);
         var digest = MessageDigest.getInstance("SHA-1").digest((key + KEY_SUFFIX).getBytes(StandardCharsets.US_ASCII));
         if (status != 101 || !Base64.getEncoder().encodeToString(digest).equals(header(head, "Sec-WebSocket-Accept"))) {
             throw explain(status, head, in);
         }
         tcp.setSoTimeout(0);
-        return new Connection(address, in, socket.getOutputStream(), this::abort);
+        return new Connection(address, target, in, socket.getOutputStream(), this::abort);
     }
 
     /** Closes the socket below TLS, because closing TLS writes, and so can block. */
@@ -78,6 +82,27 @@ final class Handshake {
             tcp.close();
         } catch (IOException e) {
             // The socket is closed all the same.
+        }
+    }
+
+    /** The JDK's own tunnel takes a password only from the JVM's authenticator, and by default does not send it. */
+    private void openTunnel(Duration timeout) throws IOException {
+        var failure = "cannot connect to " + address + " through the proxy " + tunnel.host() + ":" + tunnel.port();
+        var authority = target.getHostString() + ":" + target.getPort();
+        int status;
+        try {
+            tcp.connect(new InetSocketAddress(tunnel.host(), tunnel.port()), (int) timeout.toMillis());
+            tcp.getOutputStream().write(String.join("\r\n",
+                    "CONNECT " + authority + " HTTP/1.1",
+                    "Host: " + authority,
+                    tunnel.authorization() == null ? "" : "Proxy-Authorization: " + tunnel.authorization() + "\r\n",
+                    "").getBytes(StandardCharsets.US_ASCII));
+            status = status(readThrough(new DataInputStream(tcp.getInputStream()), "\r\n\r\n"));
+        } catch (IOException e) {
+            throw WardlockException.of("unavailable", failure + ": " + e, e);
+        }
+        if (status / 100 != 2) {
+            throw WardlockException.of("unavailable", failure + ": it responds with status " + status, null);
         }
     }
 
@@ -116,6 +141,13 @@ final class Handshake {
         }
         return WardlockException.of("no-socket", address + " responds to a WebSocket upgrade with status " + status
                 + ": either it is not a Wardlock gateway, or a proxy does not pass WebSockets", null);
+    }
+
+    private static int status(String head) throws ProtocolException {
+        if (!head.matches("(?s)HTTP/1\\.[01] \\d{3}.*")) {
+            throw new ProtocolException("the response is not HTTP");
+        }
+        return Integer.parseInt(head.substring(9, 12));
     }
 
     private static String header(String head, String name) {

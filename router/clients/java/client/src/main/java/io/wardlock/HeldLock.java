@@ -11,12 +11,14 @@ public final class HeldLock extends Guard {
     /** Changes run one at a time, so that the cluster and the guard agree on the last one. */
     private final Semaphore turn = new Semaphore(1);
     private volatile Grant grant;
+    private volatile Mode heldMode;
     /** Completes when no conversion is open, and so {@link #grant} is the one to release. It belongs to the loop. */
     private CompletableFuture<Void> converted = CompletableFuture.completedFuture(null);
 
     HeldLock(Claim.Won won) {
         super(won);
         grant = Grant.of(won.claim().names().get(0), won.response());
+        heldMode = won.claim().options().mode();
         path = path(grant.name());
     }
 
@@ -99,6 +101,7 @@ public final class HeldLock extends Guard {
         var conversion = converted;
         if (error == null) {
             grant = Grant.of(name(), call.result.join());
+            heldMode = Mode.of(call.body);
         } else if (call.firstSent != null && !error.changedNothing()) {
             lose("the outcome of its conversion is unknown");
             session.loop.whenDone(session.finish("POST", call.path, call.cancellation()), (response, _) -> {
@@ -129,6 +132,11 @@ public final class HeldLock extends Guard {
     @Override
     List<Grant> grants() {
         return List.of(grant);
+    }
+
+    @Override
+    Mode modeOf(String name) {
+        return heldMode;
     }
 
     @Override

@@ -24,6 +24,7 @@ final class Job {
     private final String name;
     private boolean hasPermit;
     private long claimedAt;
+    private GuardedRun<HeldLock> guarded;
     /** The end of the work, once it has run. */
     private ClientEvent.Ran ran;
 
@@ -45,8 +46,8 @@ final class Job {
         }
         try {
             var lock = claim(atLeast, atMost == null ? LockOptions.noWait() : LockOptions.noWait().withLease(atMost));
-            // All of this is guarded work, so closing the client waits for the report.
-            return new GuardedRun<>(lock).run(held -> {
+            guarded = new GuardedRun<>(lock);
+            return guarded.run(held -> {
                 start(lock, atLeast);
                 work(lock, atMost, job);
                 return true;
@@ -154,18 +155,18 @@ final class Job {
         return succeeded && Pool.CLOSED.equals(lock.lossReason()) ? "succeeded" : "lost";
     }
 
-    /** Reports the end of the attempt. Without a prompt answer, the report goes on in the background. */
+    /** Reports the end of the attempt. The release, and closing the client, wait a few seconds for the answer. */
     private void finish(HeldLock lock, String outcome) {
         // The caller needs the result of the job, and not that of the report.
-        Futures.join(tell(lock, "/finish", outcome).exceptionally(error -> null), Call.GIVE_UP);
+        var reported = tell(lock, "/finish", outcome).exceptionally(error -> null);
+        pool.loop.execute(() -> pool.loop.unlessDone(reported, Moment.in(Call.GIVE_UP), () -> reported.complete(null)));
+        guarded.releaseAfter(reported);
     }
 
     /** Sends an idempotent call about the run, also while the client closes. {@code outcome} may be null. */
     private CompletableFuture<JsonObject> tell(HeldLock lock, String step, String outcome) {
         var body = Json.object("lockId", lock.lockId(), "outcome", outcome);
-        var call = new Call("POST", path() + step, body, REPORT_TIMEOUT);
-        call.persistent = true;
-        call.outlivesClose = true;
+        var call = new Call("POST", path() + step, body, REPORT_TIMEOUT).untilAnswered();
         pool.loop.execute(() -> pool.transport.send(call));
         return call.result;
     }

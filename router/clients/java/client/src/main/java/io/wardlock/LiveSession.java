@@ -4,6 +4,7 @@ import com.google.gson.JsonObject;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -16,8 +17,8 @@ import java.util.concurrent.ThreadLocalRandom;
  * A session of the cluster, from its opening to its end. It sends the keep-alives, numbers the calls, and tells its
  * guards when it is lost. It belongs to the loop, but any thread may ask about its state.
  *
- * <p>A session that is lost at its deadline is not closed. The cluster lets it expire, which gives the holders the most
- * time to stop and keeps their lock delays in force.
+ * <p>After an outage, the cluster gives every session a new TTL, also one that the client has given up. So the client
+ * deletes a lost session, or its next request would queue behind that one's locks.
  */
 final class LiveSession {
     private static final int MAX_FENCE_CHECKS = 128;
@@ -29,14 +30,16 @@ final class LiveSession {
      */
     private static final int MAX_NAMES = 1000;
     private static final int MAX_SEQ_SPAN = 1800;
+    private static final Duration MAX_KEEP_ALIVE_BACKOFF = Duration.ofSeconds(1);
 
     /** Its number among the present sessions of its pool. */
     final int slot;
     final Pool pool;
     final Loop loop;
+    final Duration ttl;
     /** Completes when the session is open. */
     final CompletableFuture<Void> opened = new CompletableFuture<>();
-    /** Completes when it is lost, or its deletion is answered. */
+    /** Completes when it is lost, or its deletion is answered or has had its time. */
     final CompletableFuture<Void> over = new CompletableFuture<>();
     /** The names that it holds, waits for, or has yet to clean up. */
     final Set<Claim.Key> keys = new HashSet<>();
@@ -46,7 +49,6 @@ final class LiveSession {
 
     private final Transport transport;
     private final Loop.Alarm alarm;
-    private final Duration ttl;
     private final Set<Call> calls = new HashSet<>();
     private final TreeSet<Long> unsettled = new TreeSet<>();
     private long lastSeq;
@@ -56,7 +58,6 @@ final class LiveSession {
     private volatile Moment jeopardyAt;
     private boolean jeopardyReported;
     private boolean ended;
-    private boolean deleted;
 
     LiveSession(Pool pool, int slot, Duration ttl) {
         this.pool = pool;
@@ -82,7 +83,7 @@ final class LiveSession {
                 opened.complete(null);
             } else {
                 opened.completeExceptionally(error);
-                lose(error.getMessage());
+                forget(error.getMessage());
             }
         });
     }
@@ -127,7 +128,7 @@ final class LiveSession {
         return transport.send(call).whenComplete((response, error) -> {
             calls.remove(call);
             if (error instanceof WardlockException known && known.endsSession()) {
-                lose("its session has ended");
+                forget("its session has ended");
             }
         });
     }
@@ -135,11 +136,10 @@ final class LiveSession {
     /** Sends a cancel or a release until it is answered or the session is lost (rule 6), and then settles it. */
     CompletableFuture<JsonObject> finish(String method, String path, JsonObject body) {
         // The cluster may still have a session that the client has given up, so a short attempt is worth it.
-        var call = new Call(method, path, body, ended ? Call.GIVE_UP : Moment.FOREVER).in(Outbox.Lane.UPKEEP);
-        call.persistent = true;
-        call.outlivesClose = true;
+        var call = new Call(method, path, body, ended ? Call.GIVE_UP : Moment.FOREVER);
+        call.in(body.has("cancel") ? Outbox.Lane.CANCEL : Outbox.Lane.UPKEEP);
         loop.whenDone(call.result, (response, error) -> settle(call));
-        return send(call);
+        return send(call.untilAnswered());
     }
 
     void tick() {
@@ -147,7 +147,7 @@ final class LiveSession {
             return;
         }
         if (isLost()) {
-            lose(life.endReason());
+            abandon(life.endReason());
             loop.reporter.log(Level.WARNING, "session " + id + " is lost: no keep-alive was answered in time", null);
             return;
         }
@@ -173,28 +173,44 @@ final class LiveSession {
         }
     }
 
-    /** Marks the session and its guards as lost. */
-    void lose(String reason) {
+    /** Marks the session and its guards as lost, and returns a future of the end of their work. */
+    private CompletableFuture<Void> lose(String reason) {
         life.end(reason);
-        if (ended) {
-            return;
-        }
         ended = true;
         alarm.cancel();
-        guards.forEach(Guard::onSessionLost);
+        var stopped = Futures.all(List.copyOf(guards).stream().map(Guard::onSessionLost));
         pool.remove(this);
         var error = WardlockException.of("session-ended", "the session is lost", null);
         opened.completeExceptionally(error);
         List.copyOf(calls).forEach(call -> call.result.completeExceptionally(error));
-        if (!deleted) {
+        return stopped;
+    }
+
+    /** Loses a session that the cluster does not have. */
+    private void forget(String reason) {
+        if (!ended) {
+            lose(reason);
             over.complete(null);
         }
     }
 
+    /** Loses a session that the cluster may still have. Deleting it is a release, so the lock delays come first. */
+    private void abandon(String reason) {
+        var lockDelay = guards.stream().map(guard -> guard.claim.options().lockDelay())
+                .max(Comparator.naturalOrder()).orElse(Duration.ZERO);
+        var delayed = new CompletableFuture<Void>();
+        loop.unlessDone(delayed, Moment.in(lockDelay), () -> delayed.complete(null));
+        loop.whenDone(CompletableFuture.allOf(lose(reason), delayed), (stopped, error) -> sendDelete());
+        over.complete(null);
+    }
+
     /** Marks the guards as lost, and ends the open calls. The session lives on while a guard is in use (rule 9). */
     void close() {
-        if (id == null || isLost()) {
-            lose(Pool.CLOSED);
+        if (id == null) {
+            forget(Pool.CLOSED);
+            return;
+        } else if (isLost()) {
+            tick();
             return;
         }
         guards.forEach(guard -> guard.life.end(Pool.CLOSED));
@@ -212,16 +228,20 @@ final class LiveSession {
         return over;
     }
 
-    /** Ends the session in the cluster, unless it is lost. If that fails, it expires. */
+    /** Ends the session in the cluster, unless it is lost. */
     private void delete(String reason) {
         if (ended) {
             return;
         }
-        deleted = true;
         lose(reason);
-        var call = new Call("DELETE", "/sessions/" + id, null, Call.GIVE_UP).in(Outbox.Lane.UPKEEP);
-        call.outlivesClose = true;
-        loop.whenDone(transport.send(call), (response, error) -> over.complete(null));
+        loop.unlessDone(over, Moment.in(Call.GIVE_UP), () -> over.complete(null));
+        loop.whenDone(sendDelete(), (response, error) -> over.complete(null));
+    }
+
+    /** The call goes on until it is answered, or the client has closed. */
+    private CompletableFuture<JsonObject> sendDelete() {
+        var call = new Call("DELETE", "/sessions/" + id, null, Moment.FOREVER);
+        return transport.send(call.untilAnswered().in(Outbox.Lane.UPKEEP));
     }
 
     private void extend(Moment sent) {
@@ -235,15 +255,13 @@ final class LiveSession {
 
     private void keepAlive() {
         keepAliveAt = null;
-        var call = new Call("POST", "/sessions/" + id + "/keepalive", null, ttl).in(Outbox.Lane.URGENT);
-        call.persistent = true;
-        call.outlivesClose = true;
+        var call = new Call("POST", "/sessions/" + id + "/keepalive", null, ttl).untilAnswered().in(Outbox.Lane.URGENT);
         call.patience = Moment.min(ttl.dividedBy(6), Call.PATIENCE);
         loop.whenDone(send(call), (response, error) -> {
             if (error == null) {
                 extend(call.lastSent);
             } else {
-                keepAliveAt = Moment.in(ttl.dividedBy(20));
+                keepAliveAt = Moment.in(Moment.min(ttl.dividedBy(20), MAX_KEEP_ALIVE_BACKOFF));
                 alarm.ringBy(keepAliveAt);
             }
         });

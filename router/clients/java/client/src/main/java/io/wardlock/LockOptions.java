@@ -38,7 +38,7 @@ public final class LockOptions {
 
     /**
      * Returns options that wait in the lock's queue for a limited time. While the cluster does not respond, the call
-     * takes up to a second longer, and throws {@link UnavailableException} or {@link OutcomeUnknownException}.
+     * takes up to a second longer, and throws {@link UnavailableException}.
      *
      * @throws IllegalArgumentException if {@code wait} is negative
      */
@@ -94,6 +94,14 @@ public final class LockOptions {
 
     Mode mode() {
         return mode;
+    }
+
+    long priority() {
+        return Json.number(fields, "priority");
+    }
+
+    Duration lockDelay() {
+        return Duration.ofMillis(fields.has("lockDelay") ? (long) (fields.get("lockDelay").getAsDouble() * 1000) : 0);
     }
 
     Optional<Duration> lease() {

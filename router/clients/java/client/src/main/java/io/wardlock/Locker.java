@@ -15,9 +15,13 @@ import java.util.function.Function;
 /**
  * Acquires locks and leaderships. A {@link Wardlock} client is the usual locker, and a {@link Session} the other one.
  *
- * <p>Locks are not reentrant: two requests for one name exclude each other, even if one thread makes both. To cancel a
- * wait, interrupt the thread or cancel the future. The request then leaves the queue, and a grant that was already on
- * its way is released. Cancel the future that you got from here, because a stage derived from it does not pass that on.
+ * <p>Locks are not reentrant: two requests for one name exclude each other, even if one thread makes both. Inside the
+ * work of {@code withLock}, {@code lead} or {@code once}, a request that would wait for that work's own lock fails at
+ * once with the code {@code already-held}.
+ *
+ * <p>To cancel a wait, interrupt the thread or cancel the future. The request then leaves the queue, and a grant that
+ * was already on its way is released. Cancel the future that you got from here, because a stage derived from it does
+ * not pass that on.
  */
 public abstract sealed class Locker permits Wardlock, Session {
     /**
@@ -82,10 +86,12 @@ public abstract sealed class Locker permits Wardlock, Session {
 
     /**
      * Acquires a lock, runs the work on this thread, and releases the lock. A loss of the lock interrupts the work;
-     * that interrupt never reaches the code after this call.
+     * that interrupt never reaches the code after this call. After an interrupt of your own, or if the work ends with a
+     * timeout, this waits at most 50 ms for the release, which then goes on in the background.
      *
      * <p>If the work returns a {@code Future} or a {@code CompletionStage}, the lock is held until that completes. For
-     * a {@code CompletableFuture} you get one that completes after the release, and fails if the lock was lost.
+     * a {@code CompletableFuture}, or the future of an executor's {@code submit}, you get one that completes after the
+     * release, and fails if the lock was lost. Any other future is returned as it is, and a loss fails or cancels it.
      *
      * @return the result of the work
      * @throws LockHeldException if another holder still has the lock after the wait
@@ -248,12 +254,19 @@ public abstract sealed class Locker permits Wardlock, Session {
     }
 
     final <G extends Guard> G acquire(Claim<G> claim) {
+        var selfWait = SelfWait.find(pool(), claim);
+        if (selfWait != null) {
+            throw selfWait;
+        }
         // The future stays private, so the loop may complete it. That saves a switch of threads.
         return Futures.await(new Acquisition<>(pool(), claim, Runnable::run).begin());
     }
 
     private <G extends Guard> CompletableFuture<G> acquireAsync(Claim<G> claim) {
-        return new Acquisition<>(pool(), claim, pool().loop.workers()).begin();
+        var selfWait = SelfWait.find(pool(), claim);
+        return selfWait != null
+                ? CompletableFuture.failedFuture(selfWait)
+                : new Acquisition<>(pool(), claim, pool().loop.workers()).begin();
     }
 
     private Claim<HeldLock> lockClaim(String name, LockOptions options) {

@@ -96,14 +96,14 @@ final class Loop implements Executor {
         return workers;
     }
 
-    /** Passes the result or the error of a future to a handler, on the loop. */
+    /** Passes the result or the error of a future to a handler, on the loop. A cancel thus passes the new calls. */
     <T> void whenDone(CompletableFuture<T> future, BiConsumer<T, WardlockException> handler) {
         future.handle((value, error) -> {
             Runnable task = () -> handler.accept(value, error == null ? null : WardlockException.from(error));
             if (turn.isHeldByCurrentThread()) {
                 run(task);
             } else {
-                execute(task);
+                executeFirst(task);
             }
             return null;
         });

@@ -21,6 +21,13 @@ final class Message {
     private int items;
     private int length;
 
+    /** Returns a message with one item, which has these names and values. */
+    static Frame frameOf(Object... fields) {
+        var message = new Message();
+        message.addNotice(fields);
+        return message.toFrame();
+    }
+
     boolean isEmpty() {
         return items == 0;
     }
@@ -42,6 +49,11 @@ final class Message {
         attached.addAll(pieces);
         length += 1 + (int) itemLength;
         return true;
+    }
+
+    /** Adds a small item, which has these names and values. */
+    void addNotice(Object... fields) {
+        add(Json.text(Json.object(fields)), List.of());
     }
 
     Frame toFrame() {

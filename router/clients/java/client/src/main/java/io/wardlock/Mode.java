@@ -24,7 +24,8 @@ public final class Mode {
     }
 
     /**
-     * Returns the mode of a semaphore with up to {@code permits} holders. All its clients must use the same number.
+     * Returns the mode of a semaphore with up to {@code permits} holders. If its clients use different numbers, as
+     * during a deploy, the smallest among the holders and the request applies.
      *
      * @throws IllegalArgumentException if {@code permits} is not positive
      */
@@ -37,6 +38,30 @@ public final class Mode {
 
     JsonObject addTo(JsonObject fields) {
         return Json.with(fields, "mode", name, "permits", permits);
+    }
+
+    /** Reads the fields that {@link #addTo} writes. */
+    static Mode of(JsonObject fields) {
+        return new Mode(Json.string(fields, "mode"), fields.has("permits") ? fields.get("permits").getAsInt() : null);
+    }
+
+    /** Returns whether a holder in this mode, who is one of {@code holders}, leaves room for a request. */
+    boolean admits(Mode request, long holders) {
+        if (permits != null || request.permits != null) {
+            return permits != null && request.permits != null && holders < Math.min(permits, request.permits);
+        } else if (is(EXCLUSIVE) || request.is(EXCLUSIVE)) {
+            return false;
+        }
+        return is(INTENT_SHARED) || request.is(INTENT_SHARED) || is(request) && !is(SHARED_INTENT_EXCLUSIVE);
+    }
+
+    /** Returns the mode in which a lock in this mode holds the names above it. */
+    Mode intent() {
+        return is(SHARED) || is(INTENT_SHARED) ? INTENT_SHARED : INTENT_EXCLUSIVE;
+    }
+
+    private boolean is(Mode other) {
+        return name.equals(other.name);
     }
 
     boolean isIntent() {

@@ -15,19 +15,24 @@ final class Outbox {
     enum Lane {
         /** Keep-alives, openings of sessions, watches and snapshots, which are never held back. */
         URGENT,
-        /** Releases, cancels and checks of guards. */
+        /** Releases and checks of guards. */
         UPKEEP,
+        /** Cancels. They pile up while one shard is down, and must not hold up the releases in the others. */
+        CANCEL,
         /** All other calls that the gateway answers at once. */
         SHORT,
         /** Calls that may wait in the queue of a lock. */
-        WAIT
+        WAIT;
+
+        boolean isSheddable() {
+            return this == SHORT || this == WAIT;
+        }
     }
 
     /** After this time, a call that may wait is taken to be in its queue, where it causes no more work. */
     private static final Duration TIME_TO_QUEUE = Duration.ofMillis(200);
     /** After this time any other call makes room, too, because only its shard may be down. */
     private static final Duration MAX_ACTIVE_TIME = Duration.ofSeconds(1);
-    private static final int MAX_ACTIVE_PER_LANE = 512;
     /** A socket takes about 15,000 calls. */
     private static final int MAX_WAITS = 12_000;
     /** The number of waits beyond that limit that try their lock after each {@link #TIME_TO_QUEUE}. */
@@ -35,18 +40,25 @@ final class Outbox {
 
     private final Loop loop;
     private final Loop.Alarm pollAlarm;
-    private final Map<Lane, Set<Call>> ready = new EnumMap<>(Lane.class);
-    private final Map<Lane, Set<Call>> active = new EnumMap<>(Lane.class);
+    private final Map<Lane, Window> windows = new EnumMap<>(Lane.class);
     private final Set<Runnable> overflow = new LinkedHashSet<>();
     private int waits;
 
-    Outbox(Loop loop) {
+    Outbox(Loop loop, Overload overload) {
         this.loop = loop;
         this.pollAlarm = loop.alarm(() -> wake(MAX_POLLS));
         for (var lane : Lane.values()) {
-            ready.put(lane, new LinkedHashSet<>());
-            active.put(lane, new LinkedHashSet<>());
+            // The client's own calls are never shed, so their windows have a state that never says so.
+            windows.put(lane, new Window(lane.isSheddable() ? overload : new Overload()));
         }
+    }
+
+    Window windowOf(Call call) {
+        return windows.get(call.lane);
+    }
+
+    void onConnected() {
+        windows.values().forEach(Window::onConnected);
     }
 
     void onOpened(Call call) {
@@ -54,43 +66,28 @@ final class Outbox {
     }
 
     void onEnded(Call call) {
-        ready.get(call.lane).remove(call);
-        deactivate(call);
+        windowOf(call).remove(call);
         if (call.lane == Lane.WAIT) {
             waits--;
             wake(1);
         }
     }
 
-    void add(Call call) {
-        deactivate(call);
-        ready.get(call.lane).add(call);
-    }
-
     /** Returns the next call that may be sent, or null. */
     Call peek(boolean congested) {
-        for (var lane : ready.keySet()) {
-            if (!ready.get(lane).isEmpty()
-                    && (lane == Lane.URGENT || !congested && active.get(lane).size() < MAX_ACTIVE_PER_LANE)) {
-                return ready.get(lane).iterator().next();
+        for (var lane : windows.keySet()) {
+            var window = windows.get(lane);
+            var next = window.next();
+            if (next != null && (lane == Lane.URGENT || !congested && !window.isFull())) {
+                return next;
             }
         }
         return null;
     }
 
-    void activate(Call call) {
-        ready.get(call.lane).remove(call);
-        active.get(call.lane).add(call);
-    }
-
     /** Returns the time at which a call in flight stops counting against its lane. */
     static Moment activeUntil(Call call) {
         return call.lastSent.plus(call.lane == Lane.WAIT ? TIME_TO_QUEUE : MAX_ACTIVE_TIME);
-    }
-
-    /** Notes that the gateway no longer works on a call. */
-    void deactivate(Call call) {
-        active.get(call.lane).remove(call);
     }
 
     boolean hasRoomToWait() {

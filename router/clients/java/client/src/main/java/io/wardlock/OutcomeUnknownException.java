@@ -1,8 +1,8 @@
 package io.wardlock;
 
 /**
- * The time ran out after a change was sent, so it may have been applied: read the current state. A lock that was
- * granted is released for you. The code is {@code outcome-unknown}.
+ * The time ran out after a change was sent, so it may have been applied: read the current state. The code is
+ * {@code outcome-unknown}. An acquire never fails this way, because the client cancels it.
  */
 public final class OutcomeUnknownException extends WardlockException {
     private static final long serialVersionUID = 1L;

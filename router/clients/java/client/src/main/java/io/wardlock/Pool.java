@@ -5,10 +5,8 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.BitSet;
 import java.util.HashMap;
-import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.stream.Stream;
@@ -16,9 +14,9 @@ import java.util.stream.Stream;
 /**
  * Gives each acquisition its turn, and a session that does not use its names (rule 7). It belongs to the loop.
  *
- * <p>Up to 16 acquisitions of a name are unanswered, and further ones queue here. Only the cluster knows whether those
- * ahead wait or are about to be granted. So one whose wait is over is not refused here: it passes them as a try, one at
- * a time, and a refusal also answers the equal ones behind it.
+ * <p>Up to 16 acquisitions of a name are unanswered, and further ones queue here by priority. Only the cluster knows
+ * whether those ahead wait or are about to be granted. So one whose wait is over is not refused here: it passes them as
+ * a try, one at a time, and a refusal also answers the equal ones behind it.
  *
  * <p>A client's pool opens and closes its sessions on demand. An explicit {@link Session} is a pool with a single one,
  * which is never replaced.
@@ -26,23 +24,11 @@ import java.util.stream.Stream;
 final class Pool {
     /** The reason for which closing loses the guards. */
     static final String CLOSED = "its client or session was closed";
-    private static final int MAX_UNANSWERED = 16;
     /** The time that callbacks get to stop the work, before closing returns. */
     private static final Duration CALLBACK_TIMEOUT = Duration.ofSeconds(1);
 
     /** The right of an acquisition to ask the cluster. */
-    record Turn(LiveSession session, List<Claim.Key> keys, boolean isTry) {
-    }
-
-    /** The use of one name. */
-    private static final class Name {
-        /** The slots of the sessions that hold it, wait for it, or have yet to clean it up. */
-        final BitSet slots = new BitSet();
-        final Set<Acquisition<?>> queue = new LinkedHashSet<>();
-        /** The part of the queue whose wait is over. */
-        final Set<Acquisition<?>> overdue = new LinkedHashSet<>();
-        int unanswered;
-        int tries;
+    record Turn(LiveSession session, List<Claim.Key> keys, boolean isTry, long priority) {
     }
 
     final Loop loop;
@@ -53,6 +39,7 @@ final class Pool {
     final CompletableFuture<Void> finished = new CompletableFuture<>();
     /** The current registration of each instance, by its path. */
     final Map<String, Registration> registrations = new HashMap<>();
+    final WatchTokens watchTokens = new WatchTokens(this);
     /** The permits for starting the runs of jobs. The application's threads take them. */
     final Semaphore starts = new Semaphore(Job.MAX_STARTS, true);
     /** The time that work gets to stop, before closing returns. */
@@ -60,13 +47,14 @@ final class Pool {
     private final JsonObject fields;
     private final Duration ttl;
     private final boolean explicit;
-    private final Map<Claim.Key, Name> names = new HashMap<>();
+    private final Map<Claim.Key, NameQueue> names = new HashMap<>();
     private final Map<Integer, LiveSession> sessions = new HashMap<>();
     /** The slots that have a session, and those whose session is not known to be full. */
     private final BitSet taken = new BitSet();
     private final BitSet usable = new BitSet();
     /** Each queued acquisition, with the index of the name in whose queue it is. */
     private final Map<Acquisition<?>, Integer> queued = new HashMap<>();
+    private long arrivals;
     /** The error for all further acquisitions, or null. */
     private WardlockException refusal;
     private List<LossListener> stopping;
@@ -109,6 +97,11 @@ final class Pool {
         return explicit ? claim.keys() : Stream.concat(claim.keys().stream(), claim.roots()).toList();
     }
 
+    /** Returns the place of a new acquisition among those with its priority. */
+    long nextArrival() {
+        return ++arrivals;
+    }
+
     void submit(Acquisition<?> acquisition) {
         if (refusal != null) {
             acquisition.fail(refusal);
@@ -122,8 +115,7 @@ final class Pool {
         if (index != null) {
             var key = acquisition.keys.get(index);
             var name = names.get(key);
-            name.queue.remove(acquisition);
-            name.overdue.remove(acquisition);
+            name.remove(acquisition);
             forgetIfUnused(key, name);
         }
     }
@@ -131,13 +123,17 @@ final class Pool {
     /** Gets a prompt answer for an acquisition whose wait is over, if it is queued. */
     void hurry(Acquisition<?> acquisition) {
         var index = queued.get(acquisition);
-        if (index != null && explicit) {
-            acquisition.refuse(WardlockException.of("held", acquisition + " is in use in this session", null));
-        } else if (index != null) {
+        if (index != null) {
             var key = acquisition.keys.get(index);
             names.get(key).overdue.add(acquisition);
             onChanged(key);
         }
+    }
+
+    /** Returns whether an acquisition without a turn waits for the client or the cluster, and not for a rival. */
+    boolean isStalled(Acquisition<?> acquisition) {
+        var index = queued.get(acquisition);
+        return index == null || !transport.isConnected() || names.get(acquisition.keys.get(index)).isStalled();
     }
 
     /** Passes a refusal on to equal acquisitions whose wait is over, and which began before its request was sent. */
@@ -156,6 +152,21 @@ final class Pool {
         count(turn, -1);
         turn.keys().forEach(this::onChanged);
         offer(turn.session());
+    }
+
+    /** Ends a turn that has left nothing in the cluster. */
+    void giveBack(Turn turn) {
+        free(turn.session(), turn.keys());
+        answered(turn);
+    }
+
+    /** Ends a turn once the cancellation of its request has ended. */
+    void giveBackAfter(CompletableFuture<?> cancellation, Turn turn) {
+        turn.keys().forEach(key -> names.get(key).onCancelSent());
+        loop.whenDone(cancellation, (response, error) -> {
+            turn.keys().forEach(key -> names.get(key).onCancelEnded());
+            giveBack(turn);
+        });
     }
 
     /** Hands names on, once the cluster knows that the session neither holds nor waits for them. */
@@ -252,21 +263,22 @@ final class Pool {
             var key = acquisition.keys.get(i);
             var name = names.get(key);
             // A root has no queue, or the waiters of one name would hold up those of all others.
-            if (name != null && !key.isRoot() && (isFull(name) || !explicit && !name.queue.isEmpty())) {
-                name.queue.add(acquisition);
+            if (name != null && !key.isRoot() && name.isBlocked()) {
+                name.add(acquisition);
                 queued.put(acquisition, i);
                 if (acquisition.isOverdue()) {
-                    hurry(acquisition);
+                    name.overdue.add(acquisition);
                 }
+                onChanged(key);
                 return;
             }
         }
         var session = explicit ? sessions.get(0) : find(acquisition.keys);
         for (var key : acquisition.keys) {
             session.keys.add(key);
-            names.computeIfAbsent(key, _ -> new Name()).slots.set(session.slot);
+            names.computeIfAbsent(key, _ -> new NameQueue(explicit)).slots.set(session.slot);
         }
-        var turn = new Turn(session, acquisition.keys, acquisition.isOverdue());
+        var turn = new Turn(session, acquisition.keys, acquisition.isOverdue(), acquisition.priority);
         count(turn, 1);
         acquisition.start(turn);
     }
@@ -296,39 +308,39 @@ final class Pool {
 
     private void count(Turn turn, int change) {
         for (var key : turn.keys()) {
-            var name = names.get(key);
-            name.unanswered += change;
-            name.tries += turn.isTry() ? change : 0;
+            names.get(key).count(turn, change);
         }
-    }
-
-    private boolean isFull(Name name) {
-        return explicit ? !name.slots.isEmpty() : name.unanswered >= MAX_UNANSWERED;
-    }
-
-    /** Returns the queued acquisition that may go on, or null. */
-    private Acquisition<?> next(Name name) {
-        Set<Acquisition<?>> allowed = !isFull(name) ? name.queue : name.tries == 0 ? name.overdue : Set.of();
-        return allowed.isEmpty() ? null : allowed.iterator().next();
     }
 
     private void onChanged(Claim.Key key) {
         var name = names.get(key);
         forgetIfUnused(key, name);
-        if (next(name) != null) {
+        if (name.next() != null || explicit && !name.overdue.isEmpty()) {
             // In a task of its own, a queue of acquisitions that fail at once causes no recursion.
-            loop.executeFirst(() -> {
-                for (var acquisition = next(name); acquisition != null; acquisition = next(name)) {
-                    int index = queued.get(acquisition);
-                    withdraw(acquisition);
-                    advance(acquisition, index + 1);
-                }
-            });
+            loop.executeFirst(() -> serve(key, name));
         }
     }
 
-    private void forgetIfUnused(Claim.Key key, Name name) {
-        if (name.unanswered == 0 && name.slots.isEmpty() && name.queue.isEmpty()) {
+    private void serve(Claim.Key key, NameQueue name) {
+        for (var acquisition = name.next(); acquisition != null; acquisition = name.next()) {
+            int index = queued.get(acquisition);
+            withdraw(acquisition);
+            advance(acquisition, index + 1);
+        }
+        if (explicit && !name.overdue.isEmpty() && isInUse(key, name)) {
+            List.copyOf(name.overdue).forEach(late ->
+                    late.refuse(WardlockException.of("held", late + " is in use in this session", null)));
+        }
+    }
+
+    /** Returns whether an explicit session holds or awaits a name, and does not merely wait for the cluster. */
+    private boolean isInUse(Claim.Key key, NameQueue name) {
+        return name.isAwaited() ? transport.isConnected()
+                : sessions.get(0).guards.stream().anyMatch(guard -> guard.claim.keys().contains(key));
+    }
+
+    private void forgetIfUnused(Claim.Key key, NameQueue name) {
+        if (name.isUnused()) {
             names.remove(key);
         }
     }

@@ -66,10 +66,8 @@ final class RawCalls {
     }
 
     private void cleanUp(Call failed, JsonObject body) {
-        var call = new Call("POST", failed.path, body, CLEANUP_TIMEOUT).in(Outbox.Lane.UPKEEP);
+        var call = new Call("POST", failed.path, body, CLEANUP_TIMEOUT).untilAnswered().in(Outbox.Lane.UPKEEP);
         call.key = failed.key;
-        call.persistent = true;
-        call.outlivesClose = true;
         var all = cleanups.merge(call.path, transport.send(call).exceptionally(e -> null), CompletableFuture::allOf);
         loop.whenDone(all, (done, error) -> cleanups.remove(call.path, all));
     }

@@ -18,8 +18,12 @@ public final class Services {
      */
     public Registration register(String service, Instance instance) {
         var path = path(service, instance.id());
+        // The two calls travel together, so the watch token costs no round trip.
+        var firstPage = CompletableFuture.completedFuture(service)
+                .thenComposeAsync(client.pool().watchTokens::recentPage, client.loop());
         return client.acquire(new Claim<>(Kind.SERVICE, List.of(service + "/" + instance.id()), path, instance.toJson(),
-                LockOptions.noWait(), Registration::new));
+                LockOptions.noWait(),
+                won -> new Registration(won, new InstanceReader(client.pool(), service, instance.id(), firstPage))));
     }
 
     /** Returns the instances of a service, {@linkplain Instance#isHealthy() healthy} or not. */

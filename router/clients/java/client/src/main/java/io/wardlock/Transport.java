@@ -1,10 +1,8 @@
 package io.wardlock;
 
 import com.google.gson.JsonObject;
-import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayDeque;
-import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -14,64 +12,82 @@ import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.function.Consumer;
+import java.util.concurrent.atomic.AtomicLong;
 
 /**
- * Carries calls to a gateway until they are answered: over one connection after another (rule 4), and with retries
- * (rule 5). It belongs to the loop.
+ * Carries calls to a gateway until they are answered: over the connections of its {@link Link} (rule 4), and with
+ * retries (rule 5). It belongs to the loop.
  *
  * <p>An open call is ready, in flight, or pausing before a retry. A message takes all calls that the {@link Outbox}
  * lets go, so messages grow with the load and no call waits for a timer.
  */
-final class Transport implements Connection.Listener {
+final class Transport {
     /** An alarm that is later than this shows that the process did not run. */
     private static final Duration MAX_ALARM_DELAY = Duration.ofMillis(20);
-    /** A gateway that closes a younger socket, without having served a call on it, may be closing every socket. */
-    private static final Duration MIN_SOCKET_AGE = Duration.ofSeconds(1);
-    private static final Duration MAX_DIAL_BACKOFF = Duration.ofMillis(500);
+    /** One report has the failed acquires of this time. */
+    private static final Duration REPORT_DELAY = Duration.ofMillis(500);
+    private static final int MAX_REPORTED = 1_000_000;
 
+    final Overload overload = new Overload();
+    final Intake intake;
     final Outbox outbox;
     final Dialer dialer;
     private final Loop loop;
-    private final Loop.Alarm dialAlarm;
+    private final Link link;
+    private final Loop.Alarm reportAlarm;
     private final Set<Call> open = new LinkedHashSet<>();
     private final Map<Long, Call> inFlight = new HashMap<>();
     private final Queue<Long> abandoned = new ArrayDeque<>();
     private final RetryBudget budget = new RetryBudget();
-    private long lastId;
-    private Connection connection;
-    private Moment connectedAt;
-    /** Whether a call was served on the present connection. */
-    private boolean hasServed;
-    private boolean isCredentialRefused;
-    /** The number of sockets in a row that a gateway has closed on purpose before they were of any use. */
-    private int earlyCloses;
-    private boolean dialing;
+    /** The gateway's refusal of the present connection's credential, or null. */
+    private WardlockException credentialError;
+    /** The number of failed acquires that no gateway knows of. */
+    private final AtomicLong unreported = new AtomicLong();
+    private boolean isReportDue;
     private boolean closed;
     private boolean writeQueued;
     private Call probe;
-    private Moment dialAt = Moment.now();
-    /** The numbers of failed attempts to connect, and of those that a retry is unlikely to cure, in a row. */
-    private int failures;
-    private int refusals;
-    private WardlockException dialError;
 
     Transport(Loop loop, Dialer dialer) {
         this.loop = loop;
         this.dialer = dialer;
-        this.outbox = new Outbox(loop);
-        this.dialAlarm = loop.alarm(this::pump);
+        this.intake = new Intake(loop, overload);
+        this.outbox = new Outbox(loop, overload);
+        this.link = new Link(loop, dialer, this);
+        this.reportAlarm = loop.alarm(() -> {
+            isReportDue = true;
+            pump();
+        });
+    }
+
+    /** Has the loop run {@code start} for a call of the application, unless that is shed. Any thread may call this. */
+    void admit(Call call, Runnable start) {
+        Runnable refuse = () -> call.result.completeExceptionally(Overload.error());
+        if (!call.mayBeShed()) {
+            loop.execute(start);
+        } else if (overload.refuses(call.limitNanos)) {
+            refuse.run();
+        } else {
+            intake.add(call.result, call.limitNanos, start, refuse);
+        }
     }
 
     CompletableFuture<JsonObject> send(Call call) {
         if (closed) {
             call.result.completeExceptionally(WardlockException.closed());
+        } else if (call.mayBeShed() && outbox.windowOf(call).isTooSlowFor(call)) {
+            call.result.completeExceptionally(Overload.error());
         } else if (!call.result.isDone()) {
             open.add(call);
             outbox.onOpened(call);
             call.alarm = loop.alarm(() -> review(call));
             call.alarm.ringBy(call.deadline);
-            loop.whenDone(call.result, (response, error) -> forget(call));
+            loop.whenDone(call.result, (response, error) -> {
+                if (open.contains(call)) {
+                    outbox.windowOf(call).onCancelled(call);
+                    forget(call);
+                }
+            });
             if (call.after == null) {
                 enqueue(call);
             } else {
@@ -91,17 +107,36 @@ final class Transport implements Connection.Listener {
     void close() {
         closed = true;
         failAll();
-        if (connection != null) {
-            connection.close();
-            connection = null;
-        }
-        dialer.close();
+        link.close();
+    }
+
+    boolean isConnected() {
+        return link.connection() != null;
     }
 
     /** Returns the error for a request whose time has run out before it could be sent. */
     WardlockException unsent() {
-        return dialError != null ? dialError
+        return link.dialError() != null ? link.dialError()
                 : WardlockException.of("unavailable", "there was no response in time", null);
+    }
+
+    /**
+     * Has the gateway count an acquire that has failed without its knowledge, so that its metrics show an outage. Any
+     * thread may call this.
+     */
+    void reportFailure() {
+        if (unreported.getAndIncrement() == 0) {
+            loop.execute(() -> reportAlarm.ringBy(Moment.in(REPORT_DELAY)));
+        }
+    }
+
+    /** Fails the calls that have changed nothing, because no retry is likely to get them a connection. */
+    void onRefusedByAll(WardlockException error) {
+        open.stream().filter(Call::mayGiveUp).toList().forEach(call -> fail(call, error));
+    }
+
+    void reviewAll() {
+        List.copyOf(open).forEach(this::review);
     }
 
     private void review(Call call) {
@@ -113,7 +148,7 @@ final class Transport implements Connection.Listener {
             probeAfter(call);
         } else if (call.id != 0) {
             if (call.alarm.isDue(Outbox.activeUntil(call))) {
-                outbox.deactivate(call);
+                outbox.windowOf(call).deactivate(call);
                 pump();
             }
             if (call.probeAt != null && call.alarm.isDue(call.probeAt)) {
@@ -139,13 +174,13 @@ final class Transport implements Connection.Listener {
             call.answerBy = Moment.in(call.patience.dividedBy(4));
             call.alarm.ringBy(call.answerBy);
         } else {
-            onBroken(connection, "it does not respond");
+            link.onBroken(link.connection(), "it does not respond");
         }
     }
 
     /** Tests the connection, whose death neither a call with a short time limit nor a slow one reveals. */
     private void probeAfter(Call expired) {
-        if (connection != null && expired != probe && (probe == null || probe.result.isDone())) {
+        if (isConnected() && expired != probe && (probe == null || probe.result.isDone())) {
             probe = new Call("GET", "/livez", null, Call.GIVE_UP).in(Outbox.Lane.URGENT);
             probe.patience = Call.FAILOVER_TIMEOUT;
             send(probe);
@@ -154,52 +189,59 @@ final class Transport implements Connection.Listener {
 
     /** Returns whether a call was refused, or has had its chance at every address and at the first one twice. */
     private boolean isUnserved(Call call) {
-        return connection != null ? call.retryAt != null : failures > dialer.size();
+        return isConnected() ? call.retryAt != null : link.hasTriedAll();
     }
 
     private void enqueue(Call call) {
         if (!open.contains(call)) {
             return;
         }
-        if (connection == null) {
+        if (!isConnected()) {
             call.unservedSince(Moment.now());
             call.alarm.ringBy(call.giveUpAt);
         }
-        outbox.add(call);
+        outbox.windowOf(call).add(call);
         pump();
     }
 
-    @Override
-    public void onWritable() {
-        pump();
-    }
-
-    private void pump() {
-        if (connection == null) {
-            if (!dialing && !closed && !open.isEmpty() && dialAlarm.isDue(dialAt)) {
-                dialing = true;
-                loop.whenDone(dialer.dial(failures), this::onDialed);
+    /** Connects or writes, if there is a reason to. */
+    void pump() {
+        if (!isConnected()) {
+            if (!open.isEmpty()) {
+                link.connect();
             }
-        } else if (!writeQueued && (!abandoned.isEmpty() || outbox.peek(connection.isCongested()) != null)) {
+        } else if (!writeQueued && hasNews()) {
             writeQueued = true;
             // The write follows the loop's present batch of tasks, so the calls that they make join this message.
             loop.executeFirst(this::write);
         }
     }
 
+    private boolean hasNews() {
+        return isReportDue || !abandoned.isEmpty() || outbox.peek(link.connection().isCongested()) != null;
+    }
+
     private void write() {
         writeQueued = false;
+        var connection = link.connection();
         if (connection == null) {
             return;
         }
         var message = new Message();
+        if (isReportDue) {
+            isReportDue = false;
+            long failures = Math.min(unreported.getAndSet(0), MAX_REPORTED);
+            if (failures > 0) {
+                message.addNotice("id", link.nextId(), "failed", failures);
+            }
+        }
         while (!message.isFull() && !abandoned.isEmpty()) {
-            message.add(Json.text(Json.object("id", abandoned.remove(), "abandon", true)), List.of());
+            message.addNotice("id", abandoned.remove(), "abandon", true);
         }
         var now = Moment.now();
         boolean congested = connection.isCongested();
         for (var call = outbox.peek(congested); call != null && !message.isFull(); call = outbox.peek(congested)) {
-            outbox.activate(call);
+            outbox.windowOf(call).activate(call);
             if (!call.result.isDone()) {
                 attempt(call, now, message);
             }
@@ -213,7 +255,10 @@ final class Transport implements Connection.Listener {
     private void attempt(Call call, Moment now, Message message) {
         if (call.mayOutliveKey()) {
             timeOut(call);
-        } else if (message.add(call.attempt(++lastId, now), Objects.requireNonNullElse(call.attached, List.of()))) {
+        } else if (call.mayBeShed() && outbox.windowOf(call).hasDelayed(call)) {
+            fail(call, Overload.error());
+        } else if (message.add(
+                call.attempt(link.nextId(), now), Objects.requireNonNullElse(call.attached, List.of()))) {
             inFlight.put(call.id, call);
             call.alarm.ringBy(Outbox.activeUntil(call));
             call.alarm.ringBy(call.answerBy);
@@ -222,69 +267,17 @@ final class Transport implements Connection.Listener {
         }
     }
 
-    private void onDialed(Connection dialed, WardlockException error) {
-        dialing = false;
-        if (error == null) {
-            failures = 0;
-            refusals = 0;
-            dialError = null;
-            connection = dialed;
-            connectedAt = Moment.now();
-            hasServed = false;
-            isCredentialRefused = false;
-            dialed.start(loop, this);
-            loop.reporter.emit(() -> new ClientEvent.Connected(dialed.toString()));
-        } else if (!closed) {
-            onDialFailed(error);
+    /** Prepares the calls that were in flight for the next connection. */
+    void onDisconnected(WardlockException error, boolean planned) {
+        if (!planned && !open.isEmpty()) {
+            loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
         }
-        pump();
-    }
-
-    private void onDialFailed(WardlockException error) {
-        loop.reporter.log(failures < dialer.size() ? Level.INFO : Level.DEBUG, error.getMessage(), null);
-        loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
-        boolean refused = !(error instanceof UnavailableException);
-        dialer.onFailure();
-        failures++;
-        refusals = refused ? refusals + 1 : 0;
-        // A wrong certificate at one address says more than silence at another.
-        if (refused || dialError == null || dialError instanceof UnavailableException) {
-            dialError = error;
-        }
-        dialAt = Moment.in(backoff());
-        if (refusals > dialer.size()) {
-            refusals = 0;
-            open.stream().filter(Call::mayGiveUp).toList().forEach(call -> fail(call, error));
-        } else if (failures == dialer.size() + 1) {
-            List.copyOf(open).forEach(this::review);
-        }
-    }
-
-    @Override
-    public void onBroken(Connection broken, String reason) {
-        if (broken != connection) {
-            return;
-        }
-        var error = WardlockException.of("unavailable", "the connection to " + broken + " has ended: " + reason, null);
-        boolean early = broken.isGoingAway() && !hasServed && !connectedAt.plus(MIN_SOCKET_AGE).hasPassed();
-        earlyCloses = early ? earlyCloses + 1 : 0;
-        boolean planned = broken.isGoingAway() && earlyCloses <= 1;
-        loop.reporter.log(planned || earlyCloses > 2 ? Level.DEBUG : Level.INFO, error.getMessage(), null);
-        if (!planned) {
-            dialer.onFailure();
-            dialAt = early ? Moment.afterBackoff(earlyCloses, MAX_DIAL_BACKOFF) : Moment.in(backoff());
-            if (!open.isEmpty()) {
-                loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
-            }
-        }
-        connection.abort();
-        connection = null;
         inFlight.clear();
         abandoned.clear();
         var now = Moment.now();
         for (var call : List.copyOf(open)) {
             call.unservedSince(now);
-            if (isCredentialRefused && call.receiver != null) {
+            if (credentialError != null && call.receiver != null) {
                 call.receiver.onCredentialRefused();
             }
             if (call.id != 0) {
@@ -294,27 +287,23 @@ final class Transport implements Connection.Listener {
                 if (!call.repeatable || call.mayGiveUp() && !planned && call.giveUpAt.hasPassed()) {
                     timeOut(call);
                 } else {
-                    outbox.add(call);
+                    outbox.windowOf(call).add(call);
                 }
             }
         }
-        pump();
+        credentialError = null;
     }
 
-    @Override
-    public void onMessage(Connection from, List<Answer> answers) {
-        if (from != connection) {
-            return;
-        }
-        var reasons = new ArrayList<String>();
-        answers.forEach(answer -> loop.run(() -> onAnswer(answer, reasons::add)));
-        if (!reasons.isEmpty()) {
-            onBroken(from, reasons.get(0));
+    /** Follows the last answer of a message. */
+    void afterAnswers() {
+        if (credentialError != null) {
+            // Another connection has a new token.
+            link.onBroken(link.connection(), credentialError.getMessage());
         }
         pump();
     }
 
-    private void onAnswer(Answer answer, Consumer<String> reconnect) {
+    void onAnswer(Answer answer) {
         long status = answer.status();
         var call = inFlight.get(answer.id());
         if (call == null) {
@@ -325,13 +314,14 @@ final class Transport implements Connection.Listener {
             inFlight.remove(call.id);
             call.id = 0;
         }
-        outbox.deactivate(call);
+        call.onStatus(status);
+        outbox.windowOf(call).deactivate(call);
         // A refusal such as "held" is service, too. A probe is not, because it needs no cluster.
-        if (!hasServed && status < 500 && status != 401 && call != probe) {
-            hasServed = true;
-            dialer.onServed();
+        if (status < 500 && status != 401 && call != probe) {
+            link.onServed();
         }
         if (status < 400) {
+            outbox.windowOf(call).onSucceeded(call, answer);
             if (call.receiver != null) {
                 call.receive(answer);
             }
@@ -344,17 +334,11 @@ final class Transport implements Connection.Listener {
         }
         var error = WardlockException.of(answer.body());
         onError(call, status, error, answer.retryAfterMs());
-        isCredentialRefused |= status == 401;
-        // Another connection has a new token, or a gateway that can reach the cluster.
-        if (status == 401 || isWorthAnotherGateway(error)) {
-            reconnect.accept(error.getMessage());
+        if (status == 401) {
+            credentialError = error;
+        } else if (error.is("unavailable") || error.is("not-ready") || error.is("too-many-watches")) {
+            link.leave(error.getMessage());
         }
-    }
-
-    /** The trouble may also be the whole cluster's, so a new connection is kept for a while in any case. */
-    private boolean isWorthAnotherGateway(WardlockException error) {
-        return (error.is("unavailable") || error.is("not-ready") || error.is("too-many-watches"))
-                && dialer.size() > 1 && connectedAt.plus(Call.GIVE_UP).hasPassed();
     }
 
     private void onError(Call call, long status, WardlockException error, long retryAfterMs) {
@@ -367,11 +351,12 @@ final class Transport implements Connection.Listener {
         boolean retries = status == 429 || status == 500 || error.is("disk-full")
                 ? !call.mayGiveUp()
                 : status == 401 || status == 503 || status == 504;
-        boolean overBudget = error.is("overloaded") && call.mayGiveUp() && !budget.take();
-        if (overBudget || call.inDoubt && (status == 403 || isForgotten || !call.repeatable)) {
+        var pause = retryAfterMs > 0 ? Moment.min(Duration.ofMillis(retryAfterMs), call.patience) : backoff();
+        boolean isShed = error.is("overloaded") && call.mayGiveUp() && (call.isLateAfter(pause) || !budget.take());
+        if (isShed || call.inDoubt && (status == 403 || isForgotten || !call.repeatable)) {
             timeOut(call);
         } else if (retries) {
-            call.pause(retryAfterMs > 0 ? Moment.min(Duration.ofMillis(retryAfterMs), call.patience) : backoff());
+            call.pause(pause);
             call.alarm.ringBy(call.retryAt);
             loop.reporter.emit(() -> new ClientEvent.Retry(error.code()));
         } else {
@@ -379,21 +364,9 @@ final class Transport implements Connection.Listener {
         }
     }
 
-    /** Fails a call that has no definite response, with the best explanation that there is. */
     private void timeOut(Call call) {
-        if (call.id != 0) {
-            call.doubt();
-        }
-        var cause = dialError == null ? call.lastError : dialError;
-        var reason = cause == null ? "there was no response in time" : cause.getMessage();
-        if (call.inDoubt) {
-            var message = call.method + " " + call.path + " may or may not have been applied: " + reason;
-            fail(call, WardlockException.of("outcome-unknown", message, cause));
-        } else if (cause == null || cause instanceof OutcomeUnknownException) {
-            fail(call, WardlockException.of("unavailable", reason, cause));
-        } else {
-            fail(call, cause.field("status").orElse("").equals("503") ? cause.withCode("unavailable") : cause);
-        }
+        forget(call);
+        call.result.completeExceptionally(call.explainTimeout(link.dialError()));
     }
 
     private void fail(Call call, WardlockException error) {
@@ -407,17 +380,21 @@ final class Transport implements Connection.Listener {
         }
         call.alarm.cancel();
         outbox.onEnded(call);
-        // A numbered call ends by its cancellation.
-        if (inFlight.remove(call.id) != null && (call.body == null || !call.body.has("seq"))) {
+        if (call.id != 0) {
+            call.onGivenUpInFlight();
+        }
+        // Other numbered calls go on, or end by their cancellation. The gateway must know who gives up an acquire.
+        if (inFlight.remove(call.id) != null && (call.isAcquire || call.body == null || !call.body.has("seq"))) {
             abandoned.add(call.id);
         }
         call.id = 0;
-        if (connection != null) {
+        if (isConnected()) {
             pump();
         }
     }
 
-    private static Duration backoff() {
+    /** Returns the pause before a retry. */
+    static Duration backoff() {
         return Duration.ofMillis(ThreadLocalRandom.current().nextLong(10, 100));
     }
 }

@@ -1,8 +1,8 @@
 package io.wardlock;
 
 /**
- * For 5 seconds, no gateway could be reached or the cluster could not serve the call. Nothing was changed. The code is
- * {@code unavailable}.
+ * No gateway could be reached, or the cluster could not serve the call, for 5 seconds or within its time limit. Nothing
+ * was changed, and the client cancels an acquire that may still arrive. The code is {@code unavailable}.
  */
 public final class UnavailableException extends WardlockException {
     private static final long serialVersionUID = 1L;

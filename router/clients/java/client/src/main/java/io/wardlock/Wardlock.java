@@ -17,7 +17,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
-import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -54,8 +53,10 @@ public final class Wardlock extends Locker implements AutoCloseable {
         snapshotTimeout = Objects.requireNonNullElse(builder.timeout, Duration.ofSeconds(90));
         stopTimeout = builder.stopTimeout;
         boolean inOrder = builder.isInOrder();
+        var addresses = builder.addresses();
+        var proxies = new Proxies(builder.environment, addresses);
         loop = new Loop(builder.listener, builder.contexts);
-        transport = new Transport(loop, new Dialer(loop, builder.addresses(), inOrder, builder.tls, builder.token));
+        transport = new Transport(loop, new Dialer(loop, addresses, inOrder, proxies, builder.tls, builder.token));
         rawCalls = new RawCalls(loop, transport);
         var fields = Json.object("clientId", clientId);
         pool = new Pool(loop, transport, timeout, stopTimeout, fields, builder.sessionTtl, false);
@@ -149,7 +150,10 @@ public final class Wardlock extends Locker implements AutoCloseable {
 
     /** Like {@link #call(String, String, String)}, with a time limit in place of the client's timeout. */
     public String call(String method, String path, String body, Duration limit) {
-        return Json.text(Futures.await(send(RawCalls.create(method, path, body, checkTimeout(limit)), rawCalls::send)));
+        var call = RawCalls.create(method, path, body, checkTimeout(limit));
+        // It may be a release, which must reach the loop even in an overload.
+        loop.execute(starter(call, rawCalls::send));
+        return Json.text(Futures.await(call.result));
     }
 
     /**
@@ -181,19 +185,19 @@ public final class Wardlock extends Locker implements AutoCloseable {
     }
 
     CompletableFuture<JsonObject> send(Call call) {
-        return send(call, transport::send);
+        transport.admit(call, starter(call, transport::send));
+        return call.result;
     }
 
-    private CompletableFuture<JsonObject> send(Call call, Consumer<Call> carrier) {
+    private Runnable starter(Call call, Consumer<Call> carrier) {
         transport.dialer.checkCaller();
-        loop.execute(() -> {
+        return () -> {
             if (closing != null) {
                 call.result.completeExceptionally(WardlockException.closed());
             } else {
                 carrier.accept(call);
             }
-        });
-        return call.result;
+        };
     }
 
     CompletableFuture<JsonObject> read(String path) {
@@ -429,10 +433,8 @@ public final class Wardlock extends Locker implements AutoCloseable {
         }
 
         List<URI> addresses() {
-            var urls = addresses.isEmpty()
-                    ? Stream.of(environment.variable("WARDLOCK_SERVER").orElse("http://127.0.0.1:7400"))
-                    : addresses.stream();
-            return urls.flatMap(list -> Stream.of(list.split(",", -1))).map(Dialer::parse).toList();
+            var given = Addresses.parse(String.join(",", addresses));
+            return given.isEmpty() ? environment.addresses() : given;
         }
 
         boolean isInOrder() {

@@ -15,7 +15,6 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.StandardCopyOption;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -30,18 +29,6 @@ import org.junit.jupiter.api.io.TempDir;
 class ConnectionTest extends ClusterTest {
     @TempDir
     private Path directory;
-
-    @Test
-    void addressesComeFromArgumentsOrTheEnvironment() {
-        var environment = Map.of("WARDLOCK_SERVER", "https://a:1/, http://[::1]:2/api/v1");
-        assertEquals(List.of(URI.create("https://a:1"), URI.create("http://[::1]:2")),
-                new Wardlock.Builder(environment).addresses());
-        assertEquals(List.of(URI.create("http://b")),
-                new Wardlock.Builder(environment).addresses("http://b").addresses());
-        for (var wrong : List.of("", "wl1:7400", "127.0.0.1:7400", "ftp://a", "http://a:99999", "http://a?b")) {
-            assertThrows(IllegalArgumentException.class, () -> Wardlock.connect(wrong), wrong);
-        }
-    }
 
     @Test
     void anAddressWithoutASocketIsNamedAndSkipped() throws IOException {
@@ -123,6 +110,22 @@ class ConnectionTest extends ClusterTest {
     }
 
     @Test
+    void theProxyOfTheEnvironmentGetsItsPasswordAndResolvesTheName() throws IOException {
+        var request = new CompletableFuture<String>();
+        try (var proxy = new Server(Server.plain(), (server, socket) -> {
+            request.complete(Server.readHead(socket));
+            socket.getOutputStream().write("HTTP/1.1 200 OK\r\n\r\n".getBytes(StandardCharsets.US_ASCII));
+            server.forward(socket);
+        })) {
+            var address = URI.create(CLUSTER.address().replace("127.0.0.1", "behind.test"));
+            new Wardlock.Builder(Map.of("http_proxy", "http://me:a%40b@127.0.0.1:" + proxy.port()))
+                    .addresses(address.toString()).connect().close();
+            assertTrue(request.join().startsWith("CONNECT " + address.getAuthority() + " "));
+            assertTrue(request.join().contains("Proxy-Authorization: Basic bWU6YUBi\r\n"));
+        }
+    }
+
+    @Test
     void fragmentsPingsAndABadResponseAreHandled() throws IOException {
         var pong = new CompletableFuture<Integer>();
         try (var mock = new Server(Server.plain(), (server, socket) -> {
@@ -181,8 +184,17 @@ class ConnectionTest extends ClusterTest {
             }
             assertTrue(secure.lock(name).isHeld());
 
-            run("openssl", "ec", "-in", ours + "/client.key", "-out", other + "/sec1.key");
-            Files.move(other.resolve("sec1.key"), other.resolve("client.key"), StandardCopyOption.REPLACE_EXISTING);
+            run("openssl", "ec", "-in", ours + "/client.key", "-out", other + "/client.key");
+            var joined = Files.readString(certificates("third").resolve("ca.pem")).strip()
+                    + Files.readString(ours.resolve("ca.pem"));
+            Files.writeString(other.resolve("ca.pem"), joined, StandardCharsets.UTF_16);
+            proxy.cut();
+            assertEquals(1, secure.holders(name).size());
+
+            run("openssl", "ec", "-in", ours + "/client.key", "-outform", "DER", "-out", other + "/client.key");
+            for (var file : List.of("/ca.pem", "/client.pem")) {
+                run("openssl", "x509", "-in", ours + file, "-outform", "DER", "-out", other + file);
+            }
             proxy.cut();
             assertEquals(1, secure.holders(name).size());
         }

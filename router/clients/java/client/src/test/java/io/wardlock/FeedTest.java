@@ -49,6 +49,13 @@ class FeedTest {
     }
 
     @Test
+    void aCallThatTheGatewayEndsIsMadeAgainWhileNobodyReads() throws IOException {
+        openWatch();
+        gateway.end(call, 200, "events", List.of(), "next", "t1");
+        expect(WATCH + "&since=t1");
+    }
+
+    @Test
     void aValueThatIsLeftOutIsNotEmpty() throws IOException {
         var watch = openWatch();
         var leftOut = Json.object("event", "put", "size", 20_000);
@@ -68,7 +75,7 @@ class FeedTest {
 
     @Test
     void aSilentCallIsMadeAgainOnAnotherConnection() throws IOException {
-        var shape = new Feed.Shape("next", Duration.ofMinutes(1), Duration.ofMillis(200), false);
+        var shape = new Feed.Shape("next", Duration.ofMinutes(1), Duration.ofMillis(200), false, true);
         var opening = start(() -> new Feed(client, shape, WATCH, null).first(Duration.ofMinutes(1)));
         gateway.more(expect(WATCH), "next", "t0");
         assertEquals("t0", result(opening).token());

@@ -9,7 +9,6 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
@@ -94,8 +93,7 @@ class LimitsTest extends ClusterTest {
                 var sent = warm.lockAsync(name, Duration.ofMillis(200));
                 var lock = new ReentrantLocks(cold).get(name);
                 assertFails("unavailable", () -> lock.tryLock(200, TimeUnit.MILLISECONDS));
-                var code = assertThrows(WardlockException.class, () -> Futures.await(sent)).code();
-                assertTrue(Set.of("outcome-unknown", "unavailable").contains(code), code);
+                assertFails("unavailable", () -> Futures.await(sent));
                 return !limit.hasPassed();
             });
             proxy.pass();

@@ -87,6 +87,19 @@ class LockTest extends ClusterTest {
     }
 
     @Test
+    void aHigherPriorityPassesTheQueueOfItsOwnProcess() {
+        var holder = rival.lock(name);
+        IntStream.range(0, 100).forEach(i -> client.lockAsync(name));
+        awaitQueue(16);
+        var second = client.lockAsync(name, LockOptions.waitForever().withPriority(5));
+        var first = client.lockAsync(name, LockOptions.waitForever().withPriority(9));
+        awaitQueue(18);
+        holder.close();
+        first.join().close();
+        assertTrue(second.join().isHeld());
+    }
+
+    @Test
     void moreTasksThanSessionsTakeTurns() {
         var turns = IntStream.range(0, 40)
                 .mapToObj(i -> client.lockAsync(name).thenCompose(lock -> lock.releaseAsync().thenApply(v -> lock)))

@@ -30,7 +30,7 @@ class ResendTest {
     @Test
     void afterFiveMinutesItIsNotSentAndItsOutcomeIsUnknown() throws IOException {
         loseAnswerAfter(Duration.ofMinutes(5));
-        assertFails("outcome-unknown", () -> Futures.join(change.result, Duration.ofSeconds(20)));
+        assertFails("outcome-unknown", () -> Futures.await(change.result));
         client.read("/livez");
         assertEquals("/livez", Json.string(gateway.take(), "path"), "nothing was sent before this call");
     }

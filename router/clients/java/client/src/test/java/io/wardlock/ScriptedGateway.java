@@ -8,7 +8,10 @@ import java.io.IOException;
 import java.net.Socket;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.util.Collections;
+import java.util.IdentityHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 
@@ -18,7 +21,7 @@ final class ScriptedGateway implements AutoCloseable {
     private static final int BINARY_FRAME = 0x82;
 
     private final BlockingQueue<JsonObject> calls = new LinkedBlockingQueue<>();
-    private volatile Socket latest;
+    private final Map<JsonObject, Socket> sockets = Collections.synchronizedMap(new IdentityHashMap<>());
     final Server server;
 
     ScriptedGateway() {
@@ -44,11 +47,29 @@ final class ScriptedGateway implements AutoCloseable {
     void answer(JsonObject call, int status, boolean more, JsonObject body, String attached) throws IOException {
         var answer = Json.object("id", call.get("id"), "status", status, "more", more ? true : null, "body", body,
                 "attached", attached.isEmpty() ? null : attached.length());
+        send(call, answer, attached);
+    }
+
+    /** Asks the client to leave the socket of this call. */
+    void askToMove(JsonObject call) throws IOException {
+        send(call, Json.object("move", true), "");
+    }
+
+    /** Closes the socket of this call with the code 1001. */
+    void goAway(JsonObject call) throws IOException {
+        sockets.get(call).getOutputStream().write(new byte[] {(byte) 0x88, 2, 0x03, (byte) 0xe9});
+    }
+
+    boolean isSameSocket(JsonObject call, JsonObject other) {
+        return sockets.get(call) == sockets.get(other);
+    }
+
+    private void send(JsonObject call, JsonObject answer, String attached) throws IOException {
         var message = Json.text(Json.element(List.of(answer))) + (attached.isEmpty() ? "" : "\0" + attached);
         var payload = message.getBytes(StandardCharsets.UTF_8);
         var frame = ByteBuffer.allocate(10 + payload.length)
                 .put((byte) (attached.isEmpty() ? TEXT_FRAME : BINARY_FRAME)).put((byte) 127);
-        latest.getOutputStream().write(frame.putLong(payload.length).put(payload).array());
+        sockets.get(call).getOutputStream().write(frame.putLong(payload.length).put(payload).array());
     }
 
     /** Reads a frame of the client from its second byte on. */
@@ -69,12 +90,13 @@ final class ScriptedGateway implements AutoCloseable {
     }
 
     private void serve(Socket socket) throws IOException {
-        latest = socket;
         Server.upgrade(socket);
         var in = new DataInputStream(socket.getInputStream());
         while (in.readUnsignedByte() == TEXT_FRAME) {
-            Json.parseStrictly(new String(readPayload(in), StandardCharsets.UTF_8)).getAsJsonArray()
-                    .forEach(call -> calls.add(call.getAsJsonObject()));
+            for (var call : Json.parseStrictly(new String(readPayload(in), StandardCharsets.UTF_8)).getAsJsonArray()) {
+                sockets.put(call.getAsJsonObject(), socket);
+                calls.add(call.getAsJsonObject());
+            }
         }
     }
 }

@@ -77,6 +77,36 @@ class ServicesTest extends ClusterTest {
     }
 
     @Test
+    void aRegistrationComesBackAfterARollback() {
+        var first = client.services().register(name, FIRST);
+        var second = rival.services().register(name, SECOND);
+        first.jeopardy().join();
+        assertEquals(Guard.State.JEOPARDY, first.state());
+        second.close();
+        await(() -> first.state() == Guard.State.HELD);
+        assertEquals(List.of(FIRST), listed());
+    }
+
+    @Test
+    void aSuccessorThatLeavesBetweenTwoChecksIsNoRemoval() {
+        var first = client.services().register(name, FIRST);
+        first.setHealth(Instance.Health.WARNING);
+        rival.services().register(name, SECOND).close();
+        first.setHealth(Instance.Health.PASSING);
+        await(() -> listed().equals(List.of(FIRST)));
+    }
+
+    @Test
+    void anOperatorsRemovalIsFinal() {
+        var registration = client.services().register(name, FIRST);
+        registration.setHealth(Instance.Health.CRITICAL);
+        rival.call("DELETE", Services.path(name, FIRST.id()), null);
+        assertFails("lock-lost", () -> registration.setHealth(Instance.Health.PASSING));
+        assertTrue(registration.lost().join().getMessage().contains("deregistered"));
+        assertEquals(List.of(), listed());
+    }
+
+    @Test
     void aHealthReportDoesNotTakeTheIdBack() {
         var first = client.services().register(name, FIRST);
         var second = rival.services().register(name, SECOND);

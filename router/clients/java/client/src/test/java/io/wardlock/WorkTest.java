@@ -6,13 +6,19 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.wardlock.concurrent.ReentrantLocks;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
@@ -105,6 +111,76 @@ class WorkTest extends ClusterTest {
         CLUSTER.lose(locks.remove());
         assertInstanceOf(LockLostException.class, assertThrows(RuntimeException.class, result::join).getCause());
         assertFalse(Thread.interrupted());
+    }
+
+    @Test
+    void theFutureOfAnExecutorReportsALoss() throws InterruptedException, ExecutionException {
+        for (var pool : List.of(Executors.newSingleThreadExecutor(), Executors.newVirtualThreadPerTaskExecutor(),
+                new ForkJoinPool(1))) {
+            try (pool) {
+                assertEquals(name, client.withLock(name, lock -> pool.submit(lock::name)).get());
+                var returned = new CompletableFuture<Void>();
+                var result = client.withLock(name, lock -> pool.submit(() -> {
+                    returned.join();
+                    breakLock(name);
+                }));
+                returned.complete(null);
+                var failure = assertThrows(ExecutionException.class, result::get);
+                assertInstanceOf(LockLostException.class, failure.getCause());
+            }
+        }
+    }
+
+    @Test
+    void aLossCancelsAFutureOfAnyOtherType() {
+        try (var timer = Executors.newSingleThreadScheduledExecutor()) {
+            var held = new CompletableFuture<HeldLock>();
+            var result = client.withLock(name, lock -> {
+                held.complete(lock);
+                return timer.schedule(lock::name, 1, TimeUnit.HOURS);
+            });
+            CLUSTER.lose(held.join());
+            assertThrows(CancellationException.class, result::get);
+        }
+    }
+
+    @Test
+    void workThatAsksForItsOwnLockFailsAtOnce() {
+        var forever = LockOptions.waitForever();
+        var locks = new ReentrantLocks(client);
+        var other = client.withLock(name, lock -> {
+            assertFails("already-held", () -> client.lock(name));
+            assertFails("already-held", () -> client.lockAll(List.of(name + "/2", name), forever));
+            assertFails("already-held", () -> client.lock(name, forever.withMode(Mode.SHARED)));
+            assertFails("already-held", locks.get(name)::lock);
+            assertTrue(client.tryLock(name).isEmpty());
+            lock.downgrade();
+            client.lock(name, forever.withMode(Mode.SHARED)).close();
+            var waiter = start(() -> client.withLock(name, HeldLock::name));
+            awaitQueue(1);
+            return List.of(waiter);
+        });
+        assertEquals(name, result(other.getFirst()));
+
+        locks.get(name).lock();
+        assertFails("already-held", () -> client.lock(name));
+        locks.get(name).unlock();
+        client.lock(name).close();
+    }
+
+    @Test
+    void workMayAskForWhatItsOwnLocksLeaveFree() {
+        var two = LockOptions.waitForever().withMode(Mode.semaphore(2));
+        client.runWithLock(name, two, first -> client.runWithLock(name, two,
+                second -> assertFails("already-held", () -> client.lock(name, two))));
+
+        var tree = LockOptions.waitForever().withHierarchy();
+        client.runWithLock("{own}/a", tree, lock -> {
+            assertFails("already-held", () -> client.lock("{own}", tree.withMode(Mode.SHARED)));
+            assertFails("already-held", () -> client.lock("{own}/a/b", tree));
+            client.lock("{own}/ab", tree).close();
+            client.lock("{own}", tree.withMode(Mode.INTENT_EXCLUSIVE)).close();
+        });
     }
 
     @Test

@@ -8,6 +8,7 @@ import io.wardlock.Locker;
 import io.wardlock.Mode;
 import io.wardlock.WardlockException;
 import io.wardlock.internal.Blocking;
+import io.wardlock.internal.ThreadHolds;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
@@ -132,6 +133,7 @@ public final class ReentrantLocks {
             }
             if (hold.reads() == 0 && hold.writes() == 0) {
                 holds.remove(owner);
+                ThreadHolds.remove(hold.guard());
                 hold.guard().close();
                 return;
             }
@@ -216,6 +218,7 @@ public final class ReentrantLocks {
 
         private boolean enter(HeldLock guard) {
             holds.put(owner(), new Hold(guard, 0, 0).plus(mode, 1));
+            ThreadHolds.add(guard);
             return true;
         }
 

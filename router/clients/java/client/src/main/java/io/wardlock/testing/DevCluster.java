@@ -16,6 +16,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.util.HexFormat;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
@@ -24,8 +25,11 @@ import java.util.concurrent.TimeUnit;
  *
  * <pre><code>
  * &#64;AutoClose // JUnit 5.11 or later
- * static final DevCluster CLUSTER = DevCluster.start();
+ * final DevCluster cluster = DevCluster.start();
  * </code></pre>
+ *
+ * <p>With such a field, each test has a new cluster. In a static field, one test leaves its values and the records of
+ * its jobs to the next.
  *
  * <p>The program is the one that {@code WARDLOCK_BINARY} names, or else {@code wardlock} from the {@code PATH}. The
  * cluster also stops if the JVM dies. If {@code WARDLOCK_TEST_SERVER} has the URL of a running {@code wardlock dev},
@@ -50,11 +54,12 @@ public final class DevCluster implements AutoCloseable {
      * @throws IllegalStateException if the program is missing or does not start
      */
     public static DevCluster start() {
-        var running = System.getenv().getOrDefault("WARDLOCK_TEST_SERVER", "");
-        if (!running.isEmpty()) {
-            return new DevCluster(null, running);
-        }
-        return start(System.getenv().getOrDefault("WARDLOCK_BINARY", "wardlock"));
+        return variable("WARDLOCK_TEST_SERVER").map(running -> new DevCluster(null, running))
+                .orElseGet(() -> start(variable("WARDLOCK_BINARY").orElse("wardlock")));
+    }
+
+    private static Optional<String> variable(String name) {
+        return Optional.ofNullable(System.getenv(name)).map(String::strip).filter(value -> !value.isEmpty());
     }
 
     /** Like {@link #start()}, with this path of the program. */

@@ -14,6 +14,7 @@ import io.wardlock.Leadership;
 import io.wardlock.LockOptions;
 import io.wardlock.Locker;
 import io.wardlock.Mode;
+import io.wardlock.Registration;
 import io.wardlock.Value;
 import io.wardlock.Wardlock;
 import io.wardlock.WardlockException;
@@ -30,6 +31,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -48,7 +50,8 @@ public final class Driver {
             String candidate, String value, String path, Long expectedVersion, long version, Long guard, String service,
             String instance, String address, int port, String kind, String prefix, String since, long runMs,
             long stopMs, long atLeastMs, Long atMostMs, Long stopTimeoutMs, boolean closes, boolean fails,
-            boolean hierarchy, Boolean inOrder, String from, String to) {
+            boolean hierarchy, Boolean inOrder, String from, String to, int priority, long deadlineMs, long workMs,
+            String nested, boolean spawned, String health) {
     }
 
     private record View(Supplier<Map<String, Object>> read) {
@@ -93,6 +96,7 @@ public final class Driver {
                     locks -> Map.of("tokens", locks.tokens().values()));
             case "campaign" -> await(c, client(c).campaignAsync(c.name(), c.candidate(), options(c)),
                     leadership -> Map.of("token", leadership.token()));
+            case "order" -> Order.place(client(c), c.name(), c.deadlineMs(), c.workMs());
             default -> CompletableFuture.supplyAsync(() -> run(c), threads);
         };
     }
@@ -162,6 +166,11 @@ public final class Driver {
         if (c.closes()) {
             client(c).close();
         }
+        if (c.spawned()) {
+            threads.execute(() -> takeNested(c));
+        } else if (c.nested() != null) {
+            takeNested(c);
+        }
         for (long millis : List.of(c.runMs(), c.stopMs())) {
             try {
                 Thread.sleep(millis);
@@ -171,6 +180,16 @@ public final class Driver {
         }
         print(Map.of("id", c.id(), "event", "finished", "atMs", System.currentTimeMillis()));
         return Map.of();
+    }
+
+    private void takeNested(Command c) {
+        var code = "ok";
+        try {
+            client(c).runWithLock(c.nested(), lock -> { });
+        } catch (WardlockException e) {
+            code = e.code();
+        }
+        print(Map.of("id", c.id(), "event", "nested", "code", code));
     }
 
     private void act(Command c, Object target) {
@@ -184,8 +203,9 @@ public final class Driver {
             case "cancel" -> waits.get(c.of()).cancel(true);
             case "edit" -> client(c).config().put(c.path(), c.value());
             case "delete" -> client(c).config().delete(c.path());
-            case "register" -> objects.put(c.id(),
-                    client(c).services().register(c.service(), new Instance(c.instance(), c.address(), c.port())));
+            case "register" -> keep(c, client(c).services().register(c.service(),
+                    new Instance(c.instance(), c.address(), c.port(), health(c), 1, List.of(), Map.of())));
+            case "setHealth" -> ((Registration) target).setHealth(health(c));
             case "watch" -> {
                 var watch = client(c).watch().prefix(kind(c), c.prefix()).since(c.since()).open();
                 threads.execute(() -> follow(c.id(), watch));
@@ -201,8 +221,11 @@ public final class Driver {
     }
 
     private static Wardlock connect(Command c) {
-        var builder = Wardlock.builder().addresses(c.addresses().toArray(String[]::new)).clientId(c.clientId())
+        var builder = Wardlock.builder().clientId(c.clientId())
                 .sessionTtl(Duration.ofMillis(c.ttlMs())).timeout(Duration.ofSeconds(60));
+        if (c.addresses() != null) {
+            builder.addresses(c.addresses().toArray(String[]::new));
+        }
         if (c.inOrder() != null) {
             builder.inOrder(c.inOrder());
         }
@@ -222,6 +245,7 @@ public final class Driver {
         var options = c.waitMs() == null ? LockOptions.waitForever()
                 : LockOptions.waitUpTo(Duration.ofMillis(c.waitMs()));
         options = c.hierarchy() ? options.withHierarchy() : options;
+        options = c.priority() != 0 ? options.withPriority(c.priority()) : options;
         var mode = c.permits() != null ? Mode.semaphore(c.permits())
                 : "shared".equals(c.mode()) ? Mode.SHARED : Mode.EXCLUSIVE;
         return (c.leaseMs() == null ? options : options.withLease(Duration.ofMillis(c.leaseMs()))).withMode(mode);
@@ -231,10 +255,14 @@ public final class Driver {
             Command c, CompletableFuture<G> wait, Function<G, Map<String, ?>> response) {
         waits.put(c.id(), wait);
         return wait.thenApply(guard -> {
-            objects.put(c.id(), guard);
-            guard.lost().thenRun(() -> print(Map.of("id", c.id(), "event", "lost")));
+            keep(c, guard);
             return response.apply(guard);
         });
+    }
+
+    private void keep(Command c, Guard guard) {
+        objects.put(c.id(), guard);
+        guard.lost().thenRun(() -> print(Map.of("id", c.id(), "event", "lost")));
     }
 
     private Map<String, ?> get(Command c) {
@@ -284,6 +312,10 @@ public final class Driver {
             cache.snapshot().entrySet().forEach(entry -> add.accept(entry, entries));
             return Map.of("entries", entries, "ageMs", age);
         });
+    }
+
+    private static Instance.Health health(Command c) {
+        return Instance.Health.valueOf(Objects.requireNonNullElse(c.health(), "passing").toUpperCase(Locale.ROOT));
     }
 
     private static Kind kind(Command c) {
