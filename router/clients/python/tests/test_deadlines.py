@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -183,3 +184,29 @@ def test_tasks_are_refused_at_once_while_others_give_up_in_the_queue(
     monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
     relay.passes = lambda call: call["method"] == "DELETE"
     asyncio.run(main())
+
+
+def test_cancellations_on_the_way_to_the_io_thread_count_as_overload(
+    relay: Relay, relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def work(wait: float) -> None:
+        async with relayed.lock(name, wait=wait):
+            pass
+
+    async def main() -> None:
+        tasks = asyncio.gather(*(work(PATIENCE) for _ in range(100)), return_exceptions=True)
+        await asyncio.sleep(0)
+        await asyncio.sleep(0.05)
+        tasks.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await tasks
+        with pytest.raises(wardlock.Unavailable, match="overloaded"):
+            await work(0.03)
+
+    monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
+    resume = threading.Event()
+    relayed._runner.post(lambda: resume.wait(PATIENCE))
+    asyncio.run(main())
+    resume.set()
+    relayed.holders(name)
+    assert not acquires(relay)

@@ -115,7 +115,12 @@ class Request[G: Guard]:
         pool, wait = self._locker._pool, self._wait
         if patience := pool.link.acquires.shed(pool.link.runner.backlog):
             wait -= await self._stay_away(pool.link, patience)
-        guard = await pool.link.runner.call_async(lambda: self._acquire(wait, alive, pool))
+        start = now()
+        try:
+            guard = await pool.link.runner.call_async(lambda: self._acquire(wait, alive, pool))
+        except asyncio.CancelledError:
+            pool.link.acquires.gave_up(now() - start, pool.link.runner.backlog())
+            raise
         return await self._enter(scope, asyncio.current_task(), guard).__aenter__()
 
     @scoped

@@ -28,7 +28,10 @@ OLDEST_TURN = 16
 
 
 class Window:
-    """Lets calls pass while their weights add up to less than its capacity. Other threads may call `shed`."""
+    """Lets calls pass while their weights add up to less than its capacity.
+
+    Other threads may call `shed` and `gave_up`.
+    """
 
     def __init__(self, capacity: int, admit: Callable[[Call], None]) -> None:
         self._room, self._admit = capacity, admit
@@ -65,6 +68,11 @@ class Window:
             return 0
         self._hurry_until = time + HURRY  # Calls that are kept away are not cancelled, but the overload goes on.
         return self._patience
+
+    def gave_up(self, patience: float, backlog: int) -> None:
+        """Record a caller's cancellation. In a busy process, its call may never have reached the queue."""
+        if backlog >= MAX_BACKLOG and patience <= HURRY:
+            self._hurry(patience)
 
     def enter(self, call: Call) -> None:
         if self._room > self._cut:
