@@ -19,6 +19,7 @@ pub(crate) mod latency;
 mod liveness;
 mod members;
 pub mod network;
+mod outbox;
 mod outcomes;
 mod proposals;
 pub(crate) mod replica;

@@ -6,7 +6,7 @@
 //! bulk lane. This module opens no connection: the requests of all groups to one node share its
 //! connection, and those that are ready together leave in one write.
 //!
-//! Each answer to an append is [judged](Followers) by the entries that the follower has acknowledged before.
+//! Appends may wait in an [outbox](super::outbox), and each answer to one is [judged](Followers) by the entries that the follower has acknowledged before.
 
 mod transfer;
 
@@ -35,6 +35,7 @@ use super::{
     config::ELECTION_STEP_MS,
     contacts::{Contact, Contacts},
     followers::{Follower, Followers, Meaning},
+    outbox::batched,
     snapshot::{SnapshotData, Traffic},
     throttle::{payload_bytes, throttled},
 };
@@ -46,10 +47,6 @@ const REPLICA_START: Duration = Duration::from_secs(2);
 /// round trip, but large ones would only queue at the follower.
 const APPENDS_IN_FLIGHT: usize = 64;
 const BYTES_IN_FLIGHT: usize = 4 << 20;
-/// An append without entries only carries a new commit index. It waits this long for one with entries to replace it. A
-/// busy group sends its next entries within that time, which saves half of all appends. When a group falls silent, its
-/// followers apply the last entries this much later.
-const COMMIT_LINGER: Duration = Duration::from_millis(20);
 /// How long the answer to a heartbeat still counts.
 pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -249,26 +246,26 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     {
         let (client, follower) = (self.clone(), Arc::clone(&self.follower));
         let window = Arc::new(Semaphore::new(BYTES_IN_FLIGHT));
-        let answers =
-            throttled(Box::pin(merge_empty_appends(input)), Arc::clone(&follower), Arc::clone(&self.traffic.load))
-                .then(move |rpc| {
-                    let bytes = rpc.entries.iter().map(payload_bytes).sum::<usize>().min(BYTES_IN_FLIGHT);
-                    Arc::clone(&window).acquire_many_owned(bytes as u32).map(|permit| (rpc, permit))
-                })
-                .map(move |(rpc, permit)| {
-                    let mut client = client.clone();
-                    let option = option.clone();
-                    let term = rpc.vote.leader_id.term;
-                    let before = client.follower.acknowledged(term);
-                    async move {
-                        let response = RaftNetworkV2::append_entries(&mut client, rpc, option).await;
-                        drop(permit);
-                        (term, before, response)
-                    }
-                })
-                .buffered(APPENDS_IN_FLIGHT)
-                // The answers come in the order of the appends.
-                .map(move |(term, before, answer)| check_answer(&follower, term, before, answer));
+        let appends = Box::pin(batched(input, Arc::clone(&follower), Arc::clone(&self.traffic.load)));
+        let answers = throttled(appends, Arc::clone(&follower), Arc::clone(&self.traffic.load))
+            .then(move |rpc| {
+                let bytes = rpc.entries.iter().map(payload_bytes).sum::<usize>().min(BYTES_IN_FLIGHT);
+                Arc::clone(&window).acquire_many_owned(bytes as u32).map(|permit| (rpc, permit))
+            })
+            .map(move |(rpc, permit)| {
+                let mut client = client.clone();
+                let option = option.clone();
+                let term = rpc.vote.leader_id.term;
+                let before = client.follower.acknowledged(term);
+                async move {
+                    let response = RaftNetworkV2::append_entries(&mut client, rpc, option).await;
+                    drop(permit);
+                    (term, before, response)
+                }
+            })
+            .buffered(APPENDS_IN_FLIGHT)
+            // The answers come in the order of the appends.
+            .map(move |(term, before, answer)| check_answer(&follower, term, before, answer));
         async move { Ok(answers.boxed()) }.boxed()
     }
 
@@ -332,26 +329,6 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     fn backoff(&self) -> Option<Backoff> {
         None
     }
-}
-
-/// Leaves out the appends without entries for which another one comes soon enough. That one follows the same or a later
-/// entry and has a newer commit index, so its answer counts for both. The library takes an answer for everything that
-/// it sent before.
-fn merge_empty_appends<S>(input: S) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send
-where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin,
-{
-    futures_util::stream::unfold(input.fuse(), |mut input| async move {
-        let mut rpc = input.next().await?;
-        let until = Instant::now() + COMMIT_LINGER;
-        while rpc.entries.is_empty()
-            && let Ok(Some(next)) = tokio::time::timeout_at(until, input.next()).await
-        {
-            rpc = next;
-        }
-        Some((rpc, input))
-    })
-    .fuse()
 }
 
 /// Passes the answer on, unless it contradicts what the follower has acknowledged. The library would take that for a

@@ -27,7 +27,7 @@ const PIECE_BYTES: usize = 16 << 10;
 /// A backlog that would take longer is spread over this time.
 const MAX_DURATION: Duration = Duration::from_secs(5);
 
-type Append = AppendEntriesRequest<Types>;
+pub(super) type Append = AppendEntriesRequest<Types>;
 
 /// The throttle of one follower.
 #[derive(Debug, Default)]

@@ -73,6 +73,53 @@ fn a_read_asks_one_follower_and_the_other_if_that_is_silent() {
     });
 }
 
+#[test]
+fn a_leader_that_is_short_of_cores_batches_for_one_follower_and_outlives_the_loss_of_either() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        sleep(Duration::from_secs(10)).await;
+        let client = cluster.client().await;
+        let session = open_with_home(&client, true).await;
+        let map = client.raw().shard_map();
+        let leader = cluster.leader(map.owner(hash_name(&map.hash_key, "{a}")).unwrap());
+        let followers = Vec::from_iter(cluster.hosts.keys().copied().filter(|node| *node != leader));
+        let mut names = (0..).map(|number| format!("{{a}}/{number}"));
+        // Returns the appends for this many writes, and the time of the slowest.
+        let mut write = async |count| {
+            let (before, mut slowest) = (cluster.calls.appends.load(Ordering::Relaxed), Duration::ZERO);
+            for name in names.by_ref().take(count) {
+                let began = Instant::now();
+                client.raw().write(acquire(&client, session, &name, 0), TIMEOUT).await.expect("a grant");
+                slowest = slowest.max(began.elapsed());
+            }
+            (cluster.calls.appends.load(Ordering::Relaxed) - before, slowest.as_millis())
+        };
+        // One follower misses a commit.
+        let mut after_delay = async || {
+            cluster.network.hold(followers[1]);
+            write(1).await;
+            cluster.network.heal();
+            write(40).await
+        };
+        assert_eq!(after_delay().await, (80, 4));
+
+        let began = Instant::now();
+        cluster.hosts[&leader].0.watch_thread(Box::new(move || began.elapsed() / 2));
+        sleep(Duration::from_secs(1)).await;
+        let (appends, slowest) = after_delay().await;
+        assert!(appends <= 52 && slowest == 4, "{appends} appends, {slowest} ms");
+
+        for follower in followers {
+            cluster.network.cut(leader, follower);
+            let (_, slowest) = write(40).await;
+            assert!(slowest <= 10, "{slowest} ms without node {follower}");
+            cluster.network.heal();
+            sleep(Duration::from_secs(2)).await;
+            write(40).await;
+        }
+    });
+}
+
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 const FSYNC: Duration = Duration::from_millis(7);
 
