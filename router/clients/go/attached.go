@@ -3,6 +3,7 @@ package wardlock
 import (
 	"bytes"
 	"maps"
+	"slices"
 )
 
 // A span is the offset and the length of a value among the bytes that are attached to a call or an answer.
@@ -25,16 +26,23 @@ func (a *attachment) add(f fields) fields {
 	return f
 }
 
-// take returns a value that keeps no other value in memory.
-func (a attachment) take(s span) ([]byte, error) {
+// share returns a value without copying it, so it keeps the other values of its answer in memory.
+func (a attachment) share(s span) ([]byte, error) {
 	offset, length := s[0], s[1]
 	switch {
 	case offset < 0 || length < 0 || length > len(a.attached)-offset:
 		return nil, newError("internal", nil, "a value lies outside the %d bytes of its answer", len(a.attached))
 	case length == 0:
 		return []byte{}, nil
-	case length == len(a.attached):
-		return a.attached, nil
 	}
-	return bytes.Clone(a.attached[offset : offset+length]), nil
+	return slices.Clip(a.attached[offset : offset+length]), nil
+}
+
+// take returns a value that keeps no other value in memory.
+func (a attachment) take(s span) ([]byte, error) {
+	value, err := a.share(s)
+	if len(value) < len(a.attached) {
+		value = bytes.Clone(value)
+	}
+	return value, err
 }

@@ -27,7 +27,7 @@ func (c *Client) Snapshot(ctx context.Context, prefix string) (Snapshot, error) 
 	}
 	values := make(map[string]Value, len(state.values))
 	for _, value := range state.values {
-		values[value.Path] = value
+		values[value.Path] = value.clone()
 	}
 	return Snapshot{Values: values, Token: state.token}, nil
 }
@@ -52,7 +52,7 @@ func (c *Client) snapshotFeed(owner context.Context, query url.Values) *feed {
 // A state is a snapshot or one of its updates.
 type state struct {
 	paths      []string
-	values     []Value // one for each path, unless only the paths were read
+	values     []Value // one for each path, unless only the paths were read; they share their answers' memory
 	deleted    []string
 	token      string
 	replaces   bool
@@ -110,7 +110,7 @@ func (p *part) appendValues(values []Value) ([]Value, error) {
 	}
 	values, offset := slices.Grow(values, len(p.Sizes)), 0
 	for i, size := range p.Sizes {
-		data, err := p.take(span{offset, size})
+		data, err := p.share(span{offset, size})
 		if err != nil {
 			return nil, err
 		}

@@ -22,6 +22,10 @@ func (s valueSource) next(ctx context.Context, _ entries[Value]) (update[Value],
 	state, err := readState(ctx, s.feed)
 	changed := make(entries[Value], len(state.values))
 	for _, value := range state.values {
+		// A load keeps at most its own size in memory. Updates are copied, because each could keep an answer alive.
+		if !state.replaces {
+			value = value.clone()
+		}
 		changed[value.Path] = &entry[Value]{value: value}
 	}
 	return update[Value]{changed: changed, removed: state.deleted, replaces: state.replaces, completeAt: state.completeAt}, err
