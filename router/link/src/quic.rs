@@ -205,7 +205,8 @@ impl Endpoint {
             }
             Carrier::Tunnel(socket) => socket,
         };
-        let quic = quinn::Endpoint::new_with_abstract_socket(settings::endpoint(identity), server, socket, runtime);
+        let endpoint = settings::endpoint(identity, is_tunneled);
+        let quic = quinn::Endpoint::new_with_abstract_socket(endpoint, server, socket, runtime);
         let quic = quic.map_err(bind)?;
         let hello = Hello { version: VERSION, cluster: cluster.to_owned(), node, boot: rand::random() };
         let shared = Arc::new(Shared {

@@ -60,9 +60,9 @@ const STREAM_WINDOW: u32 = 8 << 20;
 const CLIENT_WINDOW: u32 = 1 << 20;
 const NODE_WINDOW: u32 = 16 << 20;
 
-/// The largest datagram between nodes, if their network has jumbo frames. The library hands the kernel ten at once, which
+/// The largest datagram of a node, if its network has jumbo frames. The library hands the kernel ten at once, which
 /// together must stay below 64 KiB.
-const NODE_DATAGRAM_BYTES: u16 = 6_400;
+pub(super) const NODE_DATAGRAM_BYTES: u16 = 6_400;
 
 /// Raises the receive window for a peer that is a node.
 pub(super) fn raise_receive_window(connection: &quinn::Connection) {
@@ -125,21 +125,25 @@ pub(super) fn client(identity: &Identity, config: &LinkConfig) -> Result<ClientC
 /// Returns the endpoint's configuration. A restarted node must tell its peers at once that their connections are gone,
 /// so that they need not wait for the timeout. So the key of its resets and the prefix of its connection ids must not
 /// change at a restart: both are derived from its private key.
-pub(super) fn endpoint(identity: &Identity) -> EndpointConfig {
+pub(super) fn endpoint(identity: &Identity, is_tunneled: bool) -> EndpointConfig {
     let suite = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13();
     let secrets = (identity.derived_secret(b"wardlock quic reset"), identity.derived_secret(b"wardlock quic ids"));
-    match (suite, secrets) {
+    let mut config = match (suite, secrets) {
         (Some(suite), (Some(reset), Some(ids))) if identity.node().is_some() => {
             let key = ResetKey { hkdf: suite.hkdf_provider, key: OkmBlock::new(&reset) };
             let mut config = EndpointConfig::new(Arc::new(key));
             let [a, b, c, d, e, f, g, h, ..] = ids;
             let ids = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
             config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
-            config.max_udp_payload_size(NODE_DATAGRAM_BYTES).expect("the size is within the bounds of QUIC");
             config
         }
         _ => EndpointConfig::default(),
+    };
+    // A tunnel takes only datagrams of the usual size.
+    if !is_tunneled {
+        config.max_udp_payload_size(NODE_DATAGRAM_BYTES).expect("the size is within the bounds of QUIC");
     }
+    config
 }
 
 /// HMAC-SHA-256, by the cryptography provider of TLS.

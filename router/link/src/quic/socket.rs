@@ -31,6 +31,7 @@ use tokio::{
     runtime::Handle,
 };
 
+use super::settings::NODE_DATAGRAM_BYTES;
 use crate::{LogThrottle, log_queue};
 
 /// The error for a datagram that is too large, which is normal while QUIC probes the MTU.
@@ -129,8 +130,9 @@ impl AsyncUdpSocket for Socket {
         self.state.max_gso_segments()
     }
 
+    /// The library sizes its buffers for this many of the largest datagrams. The kernel joins at most 64 KiB.
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments()
+        self.state.gro_segments().min((64_usize << 10).div_ceil(NODE_DATAGRAM_BYTES.into()))
     }
 
     fn may_fragment(&self) -> bool {
