@@ -60,7 +60,10 @@
 //!   than one membership beyond `C'`. A learner, a removed replica, or a voter of only one half is no quorum with `L`,
 //!   and the read then waits for a round.
 //! - **Who may be a witness.** Only the node that `C` names for the replica, over its own connection, as with the
-//!   answer to a round. Clients and routers are refused, and a relayed call has no witness.
+//!   answer to a round. A relayed call has no witness.
+//! - **Clients and routers** have no replica. One that reads several shards names the vote that it expects, asks the
+//!   replica's node for that vote at the same time, and keeps the answer only if the two are equal. `L` need not trust
+//!   it: a client that skips the check only gives itself a stale read.
 //! - **Keep-alives** always wait for a round. They renew a session from their arrival at `L`, and a witness says
 //!   nothing about that moment.
 //!
@@ -122,7 +125,7 @@ impl Question {
     }
 
     /// Whether a witness that `sender` has sent makes a quorum with the leader, whose own vote must stand.
-    pub(crate) fn is_confirmed_by(&self, sender: NodeId, witness: Witness) -> bool {
+    pub(crate) fn is_confirmed_by(&self, sender: Option<NodeId>, witness: Witness) -> bool {
         stands(Some(witness.vote), self.vote()) == Standing::Stands
             && round::is_quorum_of_two(self.members.membership(), self.replica, witness.replica, sender)
     }

@@ -62,8 +62,8 @@ pub(crate) struct ShardRequest {
     pub(crate) until: Duration,
     /// The way back to the caller.
     pub(crate) reply: Replier,
-    /// The vote that came with a read, and the node that sent it.
-    pub(crate) witness: Option<(NodeId, Witness)>,
+    /// The vote that came with a read, and the node that sent it. A client checks the vote by itself.
+    pub(crate) witness: Option<(Option<NodeId>, Witness)>,
 }
 
 impl ShardRequest {

@@ -126,6 +126,7 @@ fn all_messages() -> Vec<Message> {
     let voter = wardlock_placement::Replica { id: to, node: NodeId(2) };
     let comparison = Comparison::skipped(group, [voter], Skipped::Behind);
     bodies.extend([Body::Compare(group), Body::Digest { group, to, index: 9 }, Body::Compared(comparison)]);
+    bodies.push(Body::Votes(wardlock_placement::Lineage { cluster_id: 3, incarnation: 1 }, vec![group]));
     let read = RelayCall::of(shard(Op::Read(Query::Session { session })));
     bodies.extend(read.map(|read| Body::Witnessed(Witness { replica: from, vote: VOTE }, read)));
     bodies.extend(requests().into_iter().map(|request| Body::Raft { group, from, to, request }));

@@ -22,12 +22,12 @@ pub fn stands(vote: Option<Vote>, claim: Vote) -> Standing {
     }
 }
 
-/// Whether the replicas `own` and `other` are a quorum, and `other` is on `node`. It does not allocate.
-pub(super) fn is_quorum_of_two(members: &Membership, own: ReplicaId, other: ReplicaId, node: NodeId) -> bool {
+/// Whether the replicas `own` and `other` are a quorum, and `other` is on `node` if one is given. It does not allocate.
+pub(super) fn is_quorum_of_two(members: &Membership, own: ReplicaId, other: ReplicaId, node: Option<NodeId>) -> bool {
     let halves = members.get_joint_config();
     let has_majority =
         |half: &BTreeSet<u64>| 2 * half.iter().filter(|id| [own.0, other.0].contains(id)).count() > half.len();
-    members.get_node(&other.0).is_some_and(|known| known.0 == node)
+    members.get_node(&other.0).is_some_and(|known| node.is_none_or(|node| known.0 == node))
         && !halves.is_empty()
         && halves.iter().all(has_majority)
 }
@@ -115,7 +115,7 @@ mod tests {
             for other in 1..=5 {
                 let mut round = Round::new(&members, ReplicaId(1));
                 round.heard(ReplicaId(other.into()), Standing::Stands);
-                let from = |node| is_quorum_of_two(&members, ReplicaId(1), ReplicaId(other.into()), NodeId(node));
+                let from = |node| is_quorum_of_two(&members, ReplicaId(1), ReplicaId(other.into()), Some(NodeId(node)));
                 assert_eq!((from(other), from(other + 1)), (round.has_quorum(), false), "{other} in {members:?}");
             }
         }

@@ -6,7 +6,7 @@
 //! - [`succession`] decides about every transfer of a leadership, and hands all over when the node stops.
 //! - [`address_check`] checks that other nodes can dial this one.
 //! - [`heartbeat`] sends the heartbeats of all groups at once.
-//! - [`witness`] lets this node's reads carry the votes of its replicas to the leaders.
+//! - [`witness`] shows the votes of this node's replicas to the clients that read.
 
 pub(super) mod address_check;
 pub(super) mod conditions;

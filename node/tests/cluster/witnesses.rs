@@ -1,13 +1,13 @@
-//! Reads that bring the vote of their node's replica, and so need no round.
+//! Reads that bring the vote of another replica, and so need no round.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use tokio::time::sleep;
-use wardlock_link::CallError;
+use tokio::time::{Instant, sleep};
+use wardlock_client::Client;
 use wardlock_node::raft::Timing;
 use wardlock_placement::{GroupId, NodeId, ReplicaId, hash_name};
-use wardlock_protocol::{Outcome, Query, RangeEpoch};
-use wardlock_wire::{Body, Lane, Op, Refusal, RelayCall, Response, Witness, raft::Vote};
+use wardlock_protocol::{Kind, Outcome, Query, RangeEpoch};
+use wardlock_wire::{Body, Lane, Op, RelayCall, Response, Witness, raft::Vote};
 
 use crate::support::{Cluster, TIMEOUT, TIMING, acquire, holder_count, key, open_session, paused};
 
@@ -26,6 +26,36 @@ fn call(cluster: &Cluster, name: &str, op: Op) -> Body {
 fn replica(cluster: &Cluster, node: NodeId, group: GroupId) -> (ReplicaId, u64) {
     let status = cluster.hosts[&node].0.status().groups.into_iter().find(|status| status.group == group).unwrap();
     (status.replica, status.term)
+}
+
+/// The number of held locks with this name or a longer one, by a read of all shards.
+async fn listed(client: &Client, name: &str) -> usize {
+    let (kind, prefix) = (Kind::Lock, name.to_owned());
+    let query = Query::List { kind, prefix, held: Some(true), session: None, after: None, limit: 10 };
+    client.raw().list(query, TIMEOUT).await.unwrap().len()
+}
+
+#[test]
+fn a_client_that_reads_all_shards_collects_the_votes_in_the_same_round_trip() {
+    paused(async {
+        let mut cluster = Cluster::start().await;
+        sleep(Duration::from_secs(30)).await;
+        let client = cluster.client().await;
+        for stopped in [None, Some(NodeId(3))] {
+            if let Some(node) = stopped {
+                cluster.stop_node(node).await;
+                sleep(Duration::from_secs(30)).await;
+            }
+            assert!(cluster.leaders().len() > 1);
+            // These reads find the leaders, and then the votes.
+            for _ in 0..2 {
+                listed(&client, "a").await;
+            }
+            let (before, began) = (cluster.calls.confirms.load(Relaxed), Instant::now());
+            listed(&client, "a").await;
+            assert_eq!((cluster.calls.confirms.load(Relaxed), began.elapsed()), (before, Duration::from_millis(2)));
+        }
+    });
 }
 
 #[test]
@@ -65,9 +95,6 @@ fn a_witness_counts_only_from_its_own_node_and_for_the_present_leader() {
         let witnessed =
             |replica, vote| Body::Witnessed(Witness { replica, vote }, RelayCall::of(read.clone()).unwrap());
 
-        let refused = cluster.network.attach_client(5_000).call(leader, Lane::Client, witnessed(own, vote)).await;
-        assert!(matches!(refused, Err(CallError::Refused(Refusal::NotAllowed(_)))), "{refused:?}");
-
         cluster.stop_node(followers[0]).await;
         let sender =
             cluster.network.attach(followers[0], std::sync::Arc::new(wardlock_node::host::HostService::default()));
@@ -104,6 +131,9 @@ fn a_deposed_leader_serves_no_stale_read_to_a_former_witness() {
         let session = open_session(&client, 600_000).await;
         client.raw().write(acquire(&client, session, &format!("{{{name}}}/attach"), 0), TIMEOUT).await.unwrap();
         assert_eq!(holder_count(&cluster.own_clients[&reader], &name).await, 0);
+        for _ in 0..3 {
+            assert_eq!(listed(&client, &name).await, 0);
+        }
 
         *cluster.calls.without_raft.lock().unwrap() = Some(old);
         let direct = cluster.network.attach_client(5_000);
@@ -119,5 +149,6 @@ fn a_deposed_leader_serves_no_stale_read_to_a_former_witness() {
         }
         assert!(is_granted && cluster.leader(group) == old, "two replicas believe that they lead");
         assert_eq!(holder_count(&cluster.own_clients[&reader], &name).await, 1);
+        assert_eq!(listed(&client, &name).await, 1);
     });
 }

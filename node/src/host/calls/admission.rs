@@ -62,8 +62,8 @@ impl Context {
             Body::Access(_) | Body::Map { .. } => {}
             // A router without the permission is ignored rather than refused, or its heartbeats would fill the audit log.
             Body::RouterHeartbeat(_) => {}
-            // Its destination decides.
-            Body::Relay(..) => {}
+            // A relayed call is checked at its destination, and the read that votes confirm at its leader.
+            Body::Relay(..) | Body::Votes(..) => {}
             Body::Raft { .. }
             | Body::Retired3(_)
             | Body::Confirm(_)

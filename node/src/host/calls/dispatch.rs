@@ -34,7 +34,7 @@ use crate::{
         Host,
         health::delays,
         metrics::{culprits, gauges},
-        peers::{conditions, detour, heartbeat},
+        peers::{conditions, detour, heartbeat, witness},
     },
     raft::Raft,
     raft_types::vote_to_wire,
@@ -85,9 +85,9 @@ impl Host {
     }
 
     fn dispatch(&self, peer: &Peer, body: Body, mut reply: Replier) {
-        let (witness, body) = match (body, peer.node) {
-            (Body::Witnessed(witness, call), Some(node)) => (Some((node, witness)), call.into()),
-            (body, _) => (None, body),
+        let (witness, body) = match body {
+            Body::Witnessed(witness, call) => (Some((peer.node, witness)), call.into()),
+            body => (None, body),
         };
         let (credential, purpose, mut body) = match body {
             Body::For(credential, call) => (Some(credential), Purpose::Any, Body::from(*call)),
@@ -104,8 +104,8 @@ impl Host {
             return reply.send(answer);
         }
         // The map says where the nodes are, and whether there is a policy. A relayed call is checked at its
-        // destination.
-        let caller = if matches!(body, Body::Map { .. } | Body::Relay(..)) {
+        // destination, and votes only confirm reads that their leaders check.
+        let caller = if matches!(body, Body::Map { .. } | Body::Relay(..) | Body::Votes(..)) {
             Ok(None)
         } else {
             let creator = || self.cx.gate.creator(peer, credential.as_ref());
@@ -200,6 +200,7 @@ impl Host {
             Body::Status => reply.send(Ok(Response::Status(self.status()))),
             Body::Clients => reply.send(Ok(Response::Clients(self.cx.parts.transport.clients()))),
             Body::Health => self.health.answer(reply),
+            Body::Votes(lineage, groups) => witness::answer(&self.cx, lineage, &groups, reply),
             Body::Delays => delays::answer(&self.cx, reply),
             Body::Metrics => gauges::answer(&self.cx, reply),
             Body::Compare(group) => self.comparisons.answer(group, reply),
@@ -232,7 +233,14 @@ impl Host {
         self.cx.groups.get(&id).filter(|group| group.replica_id == replica).map(|group| group.raft.clone())
     }
 
-    fn shard(&self, id: GroupId, timeout_ms: u32, op: Op, witness: Option<(NodeId, Witness)>, mut reply: Replier) {
+    fn shard(
+        &self,
+        id: GroupId,
+        timeout_ms: u32,
+        op: Op,
+        witness: Option<(Option<NodeId>, Witness)>,
+        mut reply: Replier,
+    ) {
         if self.cx.stop.is_cancelled() {
             return reply.send(Err(Refusal::Stopping));
         }
@@ -336,9 +344,10 @@ fn is_open_to_clients(body: &Body) -> bool {
         | Body::Finalize
         | Body::BusiestClients
         | Body::Metrics
+        | Body::Votes(..)
         | Body::Compare(_) => true,
         // `dispatch` has unwrapped these before it asks.
-        Body::For(..) | Body::Finish(..) => false,
+        Body::For(..) | Body::Finish(..) | Body::Witnessed(..) => false,
         Body::Raft { .. }
         | Body::Retired3(_)
         | Body::Confirm(_)
@@ -351,7 +360,6 @@ fn is_open_to_clients(body: &Body) -> bool {
         | Body::Condition { .. }
         | Body::Relayed(..)
         | Body::RelayClosed(_)
-        | Body::Witnessed(..)
         | Body::Digest { .. }
         | Body::Compared(_)
         | Body::Forward(..)

@@ -13,6 +13,7 @@ pub(crate) mod credentials;
 mod detour;
 mod leader_reach;
 pub(crate) mod measure;
+mod read_shards;
 pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod retry_budget;
@@ -146,6 +147,7 @@ pub(crate) struct Routing {
     /// The node that this client runs in, if any, and the address at which others reach it.
     home: OnceLock<(NodeId, String)>,
     witnesses: OnceLock<witness::Witnesses>,
+    known_votes: read_shards::KnownVotes,
     /// The address that the dialer has for each node.
     peers: Mutex<BTreeMap<NodeId, String>>,
     relays: detour::Relays,
@@ -185,6 +187,7 @@ impl ShardRouter {
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
             witnesses: OnceLock::new(),
+            known_votes: read_shards::KnownVotes::default(),
             peers: Mutex::default(),
             relays: detour::Relays::new(),
             reporting: measure::Reporting::default(),

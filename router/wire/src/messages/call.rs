@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use wardlock_placement::{ClusterVersion, Condition, GroupId, MapVersion, NodeId, Order, ReplicaId};
+use wardlock_placement::{ClusterVersion, Condition, GroupId, Lineage, MapVersion, NodeId, Order, ReplicaId};
 use wardlock_protocol::{Change, Command, Name, Query, RangeEpoch, SessionId};
 
 use super::{comparison::Comparison, forward::NodeCall};
@@ -100,8 +100,8 @@ pub enum Body {
     BusiestClients,
     /// Asks for a node's metrics, without the buckets of histograms and the series of single shards.
     Metrics,
-    /// A linearizable read with a vote of the sender's replica, which can spare the leader a read round. Only nodes
-    /// send it.
+    /// A linearizable read with a vote of another replica, which can spare the leader a read round. A node sends that of
+    /// its own replica. A client sends the vote that it expects, and must check it with [`Body::Votes`].
     Witnessed(Witness, RelayCall),
     /// A node's measurements of itself, to each other node, about every second.
     Condition {
@@ -129,6 +129,8 @@ pub enum Body {
     Forward(NodeId, Box<NodeCall>),
     /// A message that the sender passes on for this node. Only nodes send it, and it is not passed on again.
     Forwarded(NodeId, Box<NodeCall>),
+    /// Asks for the durable votes of a node's replicas of these groups, if the node has this lineage.
+    Votes(Lineage, Vec<GroupId>),
 }
 
 /// Lets the nodes notice a router that has crashed, is cut off or keeps restarting.
@@ -352,6 +354,7 @@ impl Body {
             | Body::Forward(..)
             | Body::Forwarded(..)
             | Body::Witnessed(..)
+            | Body::Votes(..)
             | Body::Digest { .. }
             | Body::Compared(_)
             | Body::PolicySync(_) => return Err(self),

@@ -19,6 +19,7 @@ impl Body {
             {
                 ClusterVersion::LATEST
             }
+            None if matches!(self, Body::Votes(..)) => ClusterVersion::LATEST,
             _ => ClusterVersion::OLDEST,
         };
         if needed > peer {

@@ -10,6 +10,7 @@ use wardlock_protocol::{Answer, Millis, Outcome, RangeEpoch, Revision, WallMs};
 use super::{Body, Op};
 use super::{
     ClientRates,
+    call::Witness,
     comparison::{Comparison, Digest, Skipped},
 };
 use crate::{
@@ -94,6 +95,8 @@ pub enum Response {
     Digest(Result<Digest, Skipped>),
     /// To [`Body::Condition`], from cluster version 8 on: the time on the node's wall clock.
     Clock(WallMs),
+    /// To [`Body::Votes`], one for each group, in order.
+    Votes(Vec<Option<Witness>>),
 }
 
 impl Response {

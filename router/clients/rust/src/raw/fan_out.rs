@@ -86,11 +86,8 @@ impl Raw<'_> {
     pub(crate) async fn every_shard(self, op: &Op, timeout: Duration) -> Result<Vec<(GroupId, Response)>, Error> {
         self.client.ready(timeout).await?;
         let shards: BTreeSet<GroupId> = self.router().routes().shards().collect();
-        let asked = shards.into_iter().map(|group| async move {
-            let replied = self.router().run(ShardRequest::op_for(group, op.clone()), timeout).await?;
-            Ok((group, replied.response))
-        });
-        try_join_all(asked).await
+        let requests = shards.iter().map(|group| ShardRequest::op_for(*group, op.clone())).collect();
+        Ok(shards.into_iter().zip(self.router().read_shards(requests, timeout).await?).collect())
     }
 }
 

@@ -126,7 +126,7 @@ impl ShardRouter {
         // It must not queue behind a flood of other calls.
         let lane = if request.is_keep_alive() { Lane::Urgent } else { Lane::Client };
         let body = request.address(group, epoch, deadline.saturating_duration_since(began));
-        let witness = self.witness(node, body);
+        let witness = self.witness(node, body).or_else(|| request.expected_in(group));
         let direct = request.with_witness(witness, |body| self.send_attempt(node, lane, body, is_retry));
         let (detour, reply, hops) = match self.detour(&direct, routes.map(), node, lane, request.body(), is_retry) {
             Some((detour, reply)) => (Some(detour), reply, 2),

@@ -32,13 +32,19 @@ pub(crate) struct ShardRequest {
     group: Option<GroupId>,
     /// Whether it finishes earlier work, which an expired token may still do.
     pub(crate) finishes: bool,
+    /// The vote that the caller [checks by itself](super::read_shards), and its group.
+    expected: Option<Box<(GroupId, Witness)>>,
 }
 
 impl ShardRequest {
+    fn new(body: Body, group: Option<GroupId>) -> ShardRequest {
+        ShardRequest { body, group, finishes: false, expected: None }
+    }
+
     /// A request to the shard of its key, or to its session's home if it has no key.
     pub(crate) fn op(op: Op) -> ShardRequest {
         let (group, epoch) = (GroupId::default(), RangeEpoch::default());
-        ShardRequest { body: Body::Shard { group, epoch, timeout_ms: 0, op }, group: None, finishes: false }
+        ShardRequest::new(Body::Shard { group, epoch, timeout_ms: 0, op }, None)
     }
 
     /// A command that finishes earlier work.
@@ -53,22 +59,32 @@ impl ShardRequest {
 
     /// A request to move a group's leadership to the replica on node `to`.
     pub(crate) fn transfer(group: GroupId, to: NodeId) -> ShardRequest {
-        ShardRequest { body: Body::Transfer { group, to }, group: Some(group), finishes: false }
+        ShardRequest::new(Body::Transfer { group, to }, Some(group))
     }
 
     /// A request for the progress of the members, with an order.
     pub(crate) fn members(order: Option<Order>) -> ShardRequest {
-        ShardRequest { body: Body::Members(order), group: Some(PLACEMENT), finishes: false }
+        ShardRequest::new(Body::Members(order), Some(PLACEMENT))
     }
 
     /// A request to finalize an upgrade.
     pub(crate) fn finalize() -> ShardRequest {
-        ShardRequest { body: Body::Finalize, group: Some(PLACEMENT), finishes: false }
+        ShardRequest::new(Body::Finalize, Some(PLACEMENT))
     }
 
     /// A request about access control, to the placement group.
     pub(crate) fn access(call: AccessCall) -> ShardRequest {
-        ShardRequest { body: Body::Access(Box::new(call)), group: Some(PLACEMENT), finishes: false }
+        ShardRequest::new(Body::Access(Box::new(call)), Some(PLACEMENT))
+    }
+
+    /// A copy of this read, for which the caller checks that a replica has this vote.
+    pub(super) fn expecting(&self, vote: Option<(GroupId, Witness)>) -> ShardRequest {
+        ShardRequest { expected: vote.map(Box::new), ..ShardRequest::new(self.body.clone(), self.group) }
+    }
+
+    /// The vote that the caller checks, if it is of this group.
+    pub(super) fn expected_in(&self, group: GroupId) -> Option<Witness> {
+        self.expected.as_deref().filter(|(of, _)| *of == group).map(|(_, vote)| *vote)
     }
 
     /// Adds the caller's credential to the message, if there is one.

@@ -53,6 +53,7 @@ impl Received for Response {
             Response::Health(_) => "the health of a node",
             Response::Delays(_) => "the delays of a node",
             Response::BusiestClients(_) => "the busiest clients",
+            Response::Votes(_) => "the votes of a node",
             Response::Clock(_) => "the time of a node",
             Response::Metrics(_) => "the metrics of a node",
             Response::Comparison(_) => "a comparison of replicas",

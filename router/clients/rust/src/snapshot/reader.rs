@@ -163,8 +163,7 @@ impl Reader {
         let (mut page_bytes, reached) = (FIRST_PAGE_BYTES, self.client.router().reached.positions(&self.origin));
         let mut is_whole = true;
         loop {
-            let asked = unfinished.iter().map(|(shard, after)| self.page(*shard, after.clone(), limit, page_bytes));
-            let pages = try_join_all(asked).await?;
+            let pages = self.pages(&unfinished, limit, page_bytes).await?;
             let (mut bytes, mut seen) = (0, self.origin.clone());
             for ((shard, after), page) in std::mem::take(&mut unfinished).into_iter().zip(pages) {
                 let Page { revision, views, more, settled } = page;
@@ -195,14 +194,25 @@ impl Reader {
         }
     }
 
-    /// Reads a page of one shard.
-    async fn page(&self, shard: GroupId, after: Option<String>, limit: usize, bytes: usize) -> Result<Page, Error> {
-        let (prefix, detail, listed) = (self.scope.prefix.clone(), self.scope.detail, limit.min(limits::PAGE));
-        let query = match marked::has_marks(self.client.router()) {
-            true => Query::Values { prefix, after, limit: limit as u32, bytes: bytes as u32, detail },
-            false => Query::Configs { prefix, after, limit: listed as u32 },
-        };
-        match self.ask(shard, Op::Marked(query)).await? {
+    /// Reads a page of each of these shards, after its path.
+    async fn pages(
+        &self,
+        shards: &[(GroupId, Option<String>)],
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<Page>, Error> {
+        let (detail, listed) = (self.scope.detail, limit.min(limits::PAGE));
+        let has_marks = marked::has_marks(self.client.router());
+        let requests = shards.iter().map(|(shard, after)| {
+            let (prefix, after) = (self.scope.prefix.clone(), after.clone());
+            let query = if has_marks {
+                Query::Values { prefix, after, limit: limit as u32, bytes: bytes as u32, detail }
+            } else {
+                Query::Configs { prefix, after, limit: listed as u32 }
+            };
+            ShardRequest::op_for(*shard, Op::Marked(query))
+        });
+        let pages = self.ask(requests.collect()).await?.into_iter().map(|response| match response {
             Response::Marked { revision, answer: Answer::Values { values, more, settled } } => {
                 Ok(Page { revision, views: values, more, settled })
             }
@@ -211,7 +221,8 @@ impl Reader {
                 Ok(Page { revision, views: paths, more, settled: None })
             }
             other => Err(unexpected(&other)),
-        }
+        });
+        pages.collect()
     }
 
     /// Makes a step of the events that have arrived, and of all that are complete now if `asks_shards`.
@@ -274,9 +285,10 @@ impl Reader {
         while !unfinished.is_empty() {
             let asked = unfinished.iter().map(|shard| {
                 let (after, patterns) = (self.pending.positions[shard], vec![self.scope.pattern()]);
-                self.ask(*shard, Op::Read(marked::query(self.client.router(), after, patterns, limits::PAGE, awaited)))
+                let query = marked::query(self.client.router(), after, patterns, limits::PAGE, awaited);
+                ShardRequest::op_for(*shard, Op::Read(query))
             });
-            let (responses, mut all_bytes) = (try_join_all(asked).await?, 0);
+            let (responses, mut all_bytes) = (self.ask(asked.collect()).await?, 0);
             for (shard, response) in std::mem::take(&mut unfinished).into_iter().zip(responses) {
                 let page = marked::page(response)?.map_err(|_| WatchError::Compacted { resume: self.token() })?;
                 let bytes: usize = page.events.iter().map(|(event, _)| bytes_with_value(event)).sum();
@@ -315,8 +327,8 @@ impl Reader {
         Ok(lacking.iter().all(|view| view.value.is_some()))
     }
 
-    async fn ask(&self, shard: GroupId, op: Op) -> Result<Response, Error> {
-        Ok(self.client.router().run(ShardRequest::op_for(shard, op), self.scope.timeout).await?.response)
+    async fn ask(&self, requests: Vec<ShardRequest>) -> Result<Vec<Response>, Error> {
+        self.client.router().read_shards(requests, self.scope.timeout).await
     }
 
     async fn grow(&self, memory: &mut Reservation, bytes: usize, expects_more: bool) -> Result<(), WatchError> {

@@ -9,12 +9,15 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use wardlock_protocol::*;
+use wardlock_wire::{Op, Response};
 
 use super::{Committed, plan::Plan};
-use crate::{Client, Error, WatchToken, routing::unpack::unexpected};
+use crate::{
+    Client, Error, WatchToken,
+    routing::{request::ShardRequest, unpack::unexpected},
+};
 
 impl Client {
     /// Returns `None` if a path has changed meanwhile or the values are too large. The transaction must then lock its
@@ -44,17 +47,18 @@ impl Client {
 
     /// Asks for all parts at once, and for the results of each that reads at most `bytes`.
     async fn evaluate(&self, plan: &Plan, bytes: usize, timeout: Duration) -> Result<Vec<Evaluated>, Error> {
-        let asked = plan.parts.iter().map(async |part| {
-            let query =
-                Query::Evaluate { txn: part.txn.clone(), first: plan.parts[0].key.clone(), bytes: bytes as u32 };
-            match self.raw().read(query, timeout).await? {
-                Answer::Evaluated { next_versions, results, changed, revision } => {
-                    Ok(Evaluated { next_versions, results: results.map(|results| *results), changed, revision })
-                }
-                other => Err(unexpected(&other)),
-            }
+        let requests = plan.parts.iter().map(|part| {
+            let (txn, first) = (part.txn.clone(), plan.parts[0].key.clone());
+            ShardRequest::op(Op::Read(Query::Evaluate { txn, first, bytes: bytes as u32 }))
         });
-        try_join_all(asked).await
+        let responses = self.router().read_shards(requests.collect(), timeout).await?;
+        let parts = responses.into_iter().map(|response| match response {
+            Response::Answer(Answer::Evaluated { next_versions, results, changed, revision }) => {
+                Ok(Evaluated { next_versions, results: results.map(|results| *results), changed, revision })
+            }
+            other => Err(unexpected(&other)),
+        });
+        parts.collect()
     }
 }
 
