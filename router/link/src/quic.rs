@@ -31,6 +31,7 @@ mod ports;
 mod probe;
 mod renewal;
 mod resolve;
+mod seeds;
 mod settings;
 #[cfg(target_os = "linux")]
 mod socket;
@@ -107,6 +108,7 @@ struct Shared {
     writers: TaskTracker,
     refusals: LogThrottle,
     resolver: resolve::Resolver,
+    seed_dials: seeds::SeedDials,
     /// The error of the last attempt to dial each node that has no connection.
     dial_errors: Mutex<BTreeMap<NodeId, DialError>>,
 }
@@ -115,6 +117,10 @@ impl Shared {
     /// Returns the number for a new connection. Zero is that of this process's calls to itself.
     fn number(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn is_client(&self) -> bool {
+        self.hello.node.is_none()
     }
 
     fn restriction(&self) -> Option<(Lineage, ClusterVersion)> {
@@ -228,6 +234,7 @@ impl Endpoint {
             writers: TaskTracker::new(),
             refusals: LogThrottle::new(),
             resolver: resolve::Resolver::system(),
+            seed_dials: seeds::SeedDials::default(),
             dial_errors: Mutex::default(),
         });
         identity.follow_files();
@@ -296,14 +303,22 @@ impl Endpoint {
     /// Connects to the node at `address` and returns its id. The connection is not kept up; use [`Endpoint::set_peer`]
     /// for that.
     pub async fn connect_seed(&self, address: &str) -> Result<NodeId, DialError> {
+        let turn = if self.0.is_client() { Some(self.0.seed_dials.turn(address).await) } else { None };
         let (shared, address) = (self.0.clone(), address.to_owned());
-        let dialing =
-            async move { dial::dial(&shared, &address, None, shared.config.handshake_timeout, Dial::Once).await };
+        let dialing = async move {
+            let _turn = turn;
+            dial::dial(&shared, &address, None, shared.config.handshake_timeout, Dial::Once).await
+        };
         let dialing = self.0.runtime.spawn(dialing);
         match dialing.await {
             Ok(result) => result,
             Err(_) => Err(DialError::Stopping),
         }
+    }
+
+    /// Waits until a client's calls of [`Endpoint::connect_seed`] have ended, even those that were dropped.
+    pub async fn seeds_settled(&self) {
+        self.0.seed_dials.settled().await;
     }
 
     /// Returns whether calls to this node can be sent now.

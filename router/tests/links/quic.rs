@@ -1,6 +1,7 @@
 //! The link over real sockets: calls, identities, and the loss of connections.
 
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
@@ -39,6 +40,26 @@ async fn a_client_calls_a_node_and_is_no_node() {
     assert!(matches!(client.call(NodeId(8), Lane::Client, done()).await, Err(CallError::NotSent(_))));
     client.close().await;
     until("the service sees the end", || service.closed.lock().unwrap().len() == 1).await;
+}
+
+#[tokio::test]
+async fn a_client_has_one_handshake_at_a_time_with_a_slow_node() {
+    let slow = tokio::net::UdpSocket::bind(here()).await.unwrap();
+    let (client, at) = (client(&Authority::new()), slow.local_addr().unwrap().to_string());
+    let (mut handshakes, mut packet) = (BTreeSet::new(), [0; 1_500]);
+    let listen = async {
+        client.set_peer(NodeId(7), at.clone());
+        for _ in 0..4 {
+            slow.recv(&mut packet).await.unwrap();
+            // The connection id follows the flags, the version and its own length.
+            handshakes.insert(packet[6..][..packet[5].into()].to_vec());
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = join_all([client.connect_seed(&at), client.connect_seed(&at)]) => panic!("the node has not answered"),
+        () = listen => assert_eq!(handshakes.len(), 1),
+    }
 }
 
 #[tokio::test]

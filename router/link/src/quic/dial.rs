@@ -9,7 +9,7 @@ use tokio::{
 use wardlock_placement::NodeId;
 
 use super::{
-    DialError, Shared,
+    DialError, Shared, Tunnel,
     code::{self, CloseCode},
     connection::Connection,
     hello,
@@ -47,6 +47,10 @@ pub(super) async fn keep(shared: Arc<Shared>, node: NodeId, address: String, cha
     let mut failed_since = None::<Instant>;
     let mut unreachable_since = None::<Instant>;
     let mut renewal = Renewal::new();
+    if shared.is_client() {
+        let seed = if shared.is_tunneled { Tunnel::seed(node) } else { address.clone() };
+        drop(shared.seed_dials.turn(&seed).await);
+    }
     for attempt in 1u32.. {
         if shared.hello.node > Some(node) {
             tokio::time::sleep(DIAL_DELAY).await;
@@ -135,6 +139,12 @@ async fn connect(
     timeout: Duration,
     mode: Dial,
 ) -> Option<Result<NodeId, DialError>> {
+    if mode == Dial::Once
+        && shared.is_client()
+        && let Some(connected) = shared.table.node_at(address).filter(|at| node.is_none_or(|node| node == *at))
+    {
+        return Some(Ok(connected));
+    }
     let deadline = Instant::now() + timeout;
     let name = node.map_or(SEED_NAME.to_owned(), node_name);
     let (config, shown) = timeout_at(deadline, shared.dialing.get_with_identity()).await.ok()?;

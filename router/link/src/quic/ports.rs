@@ -24,9 +24,12 @@ use super::{
     settings,
     threads::{Driver, with_driver},
 };
+use crate::tls::SEED_NAME;
 
 /// How long the own port tries alone.
 const HEAD_START: Duration = Duration::from_millis(500);
+/// The same for a client's seed. The client's port is new, so the likelier cause is a node that is busy with handshakes.
+const SEED_HEAD_START: Duration = Duration::from_secs(3);
 /// How long one spare port tries.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for the own port's second try, beyond its round trips.
@@ -112,7 +115,8 @@ impl Handshake<'_> {
 
     /// Tries one port after another. Their errors are dropped, so that the dial reports that of the own port.
     async fn try_spare_ports(&self) -> Connected {
-        let mut next = Instant::now() + HEAD_START;
+        let is_seed = self.shared.is_client() && self.name == SEED_NAME;
+        let mut next = Instant::now() + if is_seed { SEED_HEAD_START } else { HEAD_START };
         loop {
             sleep_until(next).await;
             next = Instant::now() + SPARE_TIMEOUT;

@@ -10,6 +10,7 @@ use std::{
 use quinn::{
     AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig,
     VarInt,
+    congestion::CubicConfig,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
 use quinn_proto::{
@@ -64,6 +65,12 @@ const NODE_WINDOW: u32 = 16 << 20;
 /// together must stay below 64 KiB.
 pub(super) const NODE_DATAGRAM_BYTES: u16 = 6_400;
 
+/// The number of packets that a peer may receive before it must acknowledge them at once.
+const UNACKNOWLEDGED_PACKETS: u32 = 10;
+/// The first congestion window in bytes. It must hold more packets than that, or the first large message of a connection
+/// waits 25 ms for a delayed acknowledgement.
+const INITIAL_WINDOW: u64 = 3 * UNACKNOWLEDGED_PACKETS as u64 * 1_500;
+
 /// Raises the receive window for a peer that is a node.
 pub(super) fn raise_receive_window(connection: &quinn::Connection) {
     connection.set_receive_window(VarInt::from_u32(NODE_WINDOW));
@@ -72,7 +79,9 @@ pub(super) fn raise_receive_window(connection: &quinn::Connection) {
 fn transport(identity: &Identity, config: &LinkConfig, window: u32) -> Result<Arc<TransportConfig>, TlsError> {
     let idle = IdleTimeout::try_from(config.idle_timeout).map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut acks = AckFrequencyConfig::default();
-    acks.ack_eliciting_threshold(VarInt::from_u32(10));
+    acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS));
+    let mut congestion = CubicConfig::default();
+    congestion.initial_window(INITIAL_WINDOW);
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_uni_streams(VarInt::from_u32(Lane::ALL.len() as u32))
@@ -83,6 +92,7 @@ fn transport(identity: &Identity, config: &LinkConfig, window: u32) -> Result<Ar
         .initial_rtt(Duration::from_millis(20))
         .send_fairness(false)
         .ack_frequency_config(Some(acks))
+        .congestion_controller_factory(Arc::new(congestion))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(window))
         .send_window(u64::from(NODE_WINDOW));

@@ -11,7 +11,7 @@
 //!    they prefer the newer one, because a peer dials only when it has no connection.
 //! 4. Only the dialer closes a connection that is not preferred, so the two sides never close both.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};
@@ -87,6 +87,13 @@ impl PeerTable {
 
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         self.peers.lock().slots.get(&node).is_some_and(|slot| slot.current(self.own_node, node).is_some())
+    }
+
+    /// Returns the node to which this side has an open connection at an address.
+    pub(super) fn node_at(&self, address: SocketAddr) -> Option<NodeId> {
+        let peers = self.peers.lock();
+        let mut dialed = peers.slots.values().filter_map(|slot| slot.dialed.as_ref());
+        dialed.find(|connection| connection.is_open() && connection.remote_address() == address)?.peer.node
     }
 
     /// Returns every node with a connection or an address, and whether it is connected.
