@@ -88,6 +88,19 @@ fn a_job_whose_lock_stays_held_has_a_record_that_names_the_holder() {
     });
 }
 
+#[test]
+fn once_records_an_error_as_a_failure() {
+    paused(async {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        for (name, result) in [("bad", Err("no disk")), ("good", Ok(()))] {
+            assert_eq!(client.once(name, PERIOD, async |_| result).await, Ok(Some(result)));
+        }
+        let outcomes = Vec::from_iter(records(&client, None).await.into_iter().map(|job| job.outcome));
+        assert_eq!(outcomes, [RunOutcome::Failed, RunOutcome::Succeeded]);
+    });
+}
+
 /// Three nodes. The wall clock of node 1 is off by this many milliseconds.
 async fn with_wrong_clock(error: i64) -> Cluster {
     let (mut cluster, clock) = (Cluster::unstarted(3), Drifting::new(0));

@@ -86,6 +86,10 @@ impl Closing {
         self.check()
     }
 
+    pub(crate) fn session(&self, id: SessionId) -> Option<Session> {
+        self.sessions.lock().get(&id)?.upgrade()
+    }
+
     pub(crate) fn remove(&self, session: SessionId) {
         self.sessions.lock().remove(&session);
     }

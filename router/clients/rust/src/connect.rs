@@ -4,11 +4,13 @@ pub(crate) mod address;
 pub(crate) mod discover;
 mod fallback;
 pub(crate) mod gateway;
+mod proxy;
+pub(crate) mod settings;
 
 use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::time::{Instant, interval_at};
+use tokio::time::{Instant, interval_at, timeout};
 use wardlock_link::{
     Rejection,
     quic::{BindError, DialError, Endpoint, LinkConfig},
@@ -17,10 +19,13 @@ use wardlock_link::{
 use wardlock_placement::NodeId;
 use wardlock_wire::ANY_CLUSTER;
 
+use self::settings::{text_variable, variable};
 use crate::{Client, Error, background::in_background, routing::Dialer};
 
 /// The time between two requests to a gateway while none of the nodes that it names answers.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// The longest wait for the other seeds, once the first has sent the map.
+const OTHER_SEEDS: Duration = Duration::from_millis(50);
 
 /// The reason why a client could not connect.
 #[derive(Debug, thiserror::Error)]
@@ -63,8 +68,8 @@ impl Client {
 
     /// Returns a builder with more options than [`Client::connect`].
     pub fn builder() -> ClientBuilder {
-        let cluster = std::env::var("WARDLOCK_CLUSTER").unwrap_or_else(|_| ANY_CLUSTER.to_owned());
-        let certs = std::env::var_os("WARDLOCK_CERTS").map(PathBuf::from);
+        let cluster = text_variable("WARDLOCK_CLUSTER").unwrap_or_else(|| ANY_CLUSTER.to_owned());
+        let certs = variable("WARDLOCK_CERTS").map(PathBuf::from);
         ClientBuilder { cluster, certs, ..ClientBuilder::without_environment() }
     }
 }
@@ -142,9 +147,11 @@ impl ClientBuilder {
     fn connect_here(self, seeds: Vec<String>) -> BoxFuture<'static, Result<Client, ConnectError>> {
         Box::pin(async move {
             let identity = self.load_identity()?;
-            let endpoint = Endpoint::client(&identity, &self.cluster, LinkConfig::default())?;
-            let client = Client::with_dialer(Arc::new(endpoint), seeds);
+            let endpoint = Arc::new(Endpoint::client(&identity, &self.cluster, LinkConfig::default())?);
+            let (began, client) = (Instant::now(), Client::with_dialer(endpoint.clone(), seeds));
             client.connected(self.timeout).await?;
+            // Their handshakes are nearly done, and a first call that finds no connection backs off for longer.
+            let _ = timeout(began.elapsed().min(OTHER_SEEDS), endpoint.seeds_settled()).await;
             Ok(client)
         })
     }

@@ -1,19 +1,22 @@
 //! Scheduled jobs that run on one of many hosts.
 
 pub(crate) mod list;
+mod result;
 pub(crate) mod run;
 pub(crate) mod steps;
 
 use std::time::Duration;
 
 use tracing::{field::Empty, info_span};
-use wardlock_protocol::{Name, RunOutcome, limits};
+use wardlock_link::log_queue;
+use wardlock_protocol::{Blocked, Name, RunOutcome, limits};
 
+pub use self::result::JobResult;
 use self::{
     run::{Start, start_job},
     steps::JobSteps,
 };
-use crate::{Client, Error, Guard, LockError, guard::TIMEOUT, lock::to_millis, work};
+use crate::{Client, Error, Guard, LockError, error::text::blocked_text, guard::TIMEOUT, lock::to_millis, work};
 
 /// A scheduled job. Its methods set the options, and [`run`](Job::run) runs it if it is due.
 #[derive(Clone, Debug)]
@@ -35,15 +38,18 @@ impl Client {
         Job { client: self, name, at_least, at_most: None }
     }
 
-    /// Runs a [job](Client::job) that cannot fail: the cluster records a success whenever `work` returns.
-    pub async fn once<T>(
+    /// Runs a [job](Client::job) without a time limit. The cluster records a failure if `work` returns an `Err`.
+    pub async fn once<T: JobResult>(
         &self,
         name: &str,
         at_least: Duration,
         work: impl AsyncFnOnce(&Guard) -> T,
     ) -> Result<Option<T>, LockError> {
-        let ran = self.job(name, at_least).run(async |guard| Ok::<T, !>(work(guard).await)).await?;
-        Ok(ran.map(|Ok(result)| result))
+        let judged = async |guard: &Guard| {
+            let value = work(guard).await;
+            if value.is_failure() { Err(value) } else { Ok(value) }
+        };
+        Ok(self.job(name, at_least).run(judged).await?.map(|(Ok(value) | Err(value))| value))
     }
 
     /// Deletes the record of a job, so that it is due at once. That needs the right to break `NAME:once`.
@@ -83,7 +89,11 @@ impl Job<'_> {
         let span = info_span!("wardlock.job", job = self.name, outcome = Empty);
         let mut lock = self.client.lock(self.name);
         lock.lease = self.at_most;
-        let (mut run, guard) = match start_job(lock, self.at_least).await {
+        let start = start_job(lock, self.at_least).await;
+        if let Err(LockError::Held(by)) = &start {
+            self.warn_if_overdue(by);
+        }
+        let (mut run, guard) = match start {
             Ok(Start::Started(started)) => *started,
             Ok(Start::Skipped(..)) | Err(LockError::Held(_)) => {
                 span.record("outcome", "skipped");
@@ -110,6 +120,18 @@ impl Job<'_> {
         let _ = run.finish(outcome, String::new()).await;
         let result = result?;
         work::unless_lost(guard.release().await).map(|()| Some(result))
+    }
+
+    /// A run that outlasts its period may hang, and then makes every host skip the job.
+    fn warn_if_overdue(&self, by: &Blocked) {
+        let now = (self.client.router().wall_clock)();
+        let held_ms = by.holders.first().map_or(0, |holder| now.0.saturating_sub(holder.acquired.0));
+        if held_ms > to_millis(self.at_least).0 {
+            let (job, why, seconds) = (self.name.to_owned(), blocked_text(by), held_ms / 1_000);
+            log_queue::emit(move || {
+                tracing::warn!(job, "skipped, and the last run may hang: its lock {why} for {seconds} s")
+            });
+        }
     }
 }
 

@@ -36,7 +36,7 @@
 //! # Guarantees
 //!
 //! 1. Only [`Error::OutcomeUnknown`] means that a failed write may have been applied. After every other error nothing
-//!    was changed.
+//!    was changed, or the client undoes it: it cancels an acquire of [`Client::lock`] that has had no answer.
 //! 2. A holder learns that it has lost its lock before a server can grant the lock to another session. This holds while
 //!    the clocks of two machines differ in speed by at most 1 % and the process is not paused. A process that was
 //!    paused learns of the loss when it asks, and otherwise within half a second. An operator's break or revocation
@@ -94,7 +94,7 @@ pub use self::{
     election::{Candidate, Election, Leader, LeaderWatch, Leadership},
     error::Error,
     guard::Guard,
-    job::Job,
+    job::{Job, JobResult},
     lock::{Lock, LockError},
     lock_set::{Guards, LockSet, SetError},
     raw::Raw,
@@ -120,7 +120,11 @@ pub mod internal {
         background::in_background,
         client::with_clocks,
         clock::less_drift,
-        connect::{address::split_host_port, gateway::fetch},
+        connect::{
+            address::split_host_port,
+            gateway::fetch,
+            settings::{list_items, variable},
+        },
         deadlock::{common_waits, find as find_deadlocks},
         election::{
             LeaderChange, LeaderTracker,
@@ -132,6 +136,7 @@ pub mod internal {
             run::{Run, Start, start_job},
             steps::{JobSteps, Taken},
         },
+        lock::own::own_obstacle,
         routing::{measure::mark_as_gateway, retry_budget::failing_fast, witness::set_witnesses},
         services::{lasting::open_registration, watch::current_endpoints},
         session::home::{session_for, session_id_for},

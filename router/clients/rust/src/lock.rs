@@ -2,13 +2,17 @@
 
 mod error;
 mod inspect;
+pub(crate) mod own;
+pub(crate) mod unsent;
+pub(crate) mod window;
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wardlock_protocol::{Acquire, Command, Grant, Key, Kind, Metadata, Millis, Mode, Name, Outcome, check_path};
 
 pub use self::error::LockError;
+use self::window::Ticket;
 use crate::{
     Client, Error, HierarchyMode, Session, SessionState,
     clock::less_drift,
@@ -63,8 +67,8 @@ impl Client {
     /// released or dropped.
     ///
     /// The guard owns the lock, and locks are not reentrant: two tasks of one process exclude each other. The client
-    /// opens the sessions for this, and replaces lost ones. Up to 16 requests for one name wait in the cluster at a time;
-    /// further ones wait within the client.
+    /// opens the sessions for this, and replaces lost ones. A request waits within the client while 16 others for
+    /// its name, with the same priority or a higher one, wait in the cluster.
     pub fn lock<'a>(&'a self, name: &'a str) -> Lock<'a> {
         Lock::new(Owner::Pool(self), name)
     }
@@ -120,7 +124,8 @@ impl<'a> Lock<'a> {
         self
     }
 
-    /// Requests one of the `permits` permits of a semaphore. All holders must name the same number.
+    /// Requests one of the `permits` permits of a semaphore. If requests name different numbers, the
+    /// smallest among the holders and this request counts.
     pub fn permits(mut self, permits: u32) -> Self {
         self.mode = Mode::Semaphore { permits };
         self
@@ -139,8 +144,8 @@ impl<'a> Lock<'a> {
     }
 
     /// Sets how long after the end of the wait the client retries a request whose answer is missing. It then fails with
-    /// [`Error::OutcomeUnknown`]. The default is 1 second, or 5 seconds for a request that does not wait. Connecting
-    /// and opening a session count, too.
+    /// [`Error::Unavailable`], or in an explicit session with [`Error::OutcomeUnknown`]. The default is 1 second, or
+    /// 5 seconds for a request that does not wait. Connecting and opening a session count, too.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -173,6 +178,9 @@ impl<'a> Lock<'a> {
     /// queue or releases the grant in the background.
     pub async fn acquire(self) -> Result<Guard, LockError> {
         let owner = self.owner;
+        if !self.wait.is_zero() {
+            owner.check_not_own(self.kind, self.name, self.mode)?;
+        }
         let wait = Wait::begin(self.name);
         let result = match owner {
             Owner::Session(session) => self.acquire_in(session, None).await,
@@ -185,8 +193,9 @@ impl<'a> Lock<'a> {
 
     async fn acquire_in_pool(self, client: &Client) -> Result<Guard, LockError> {
         let key = Key { kind: self.kind, name: Name::new(self.name)? };
-        let (terms, timeout) = (Some((self.mode, self.priority)), self.timeout.unwrap_or(default_timeout(self.wait)));
-        let mut pooled = PooledAcquire::begin(client, vec![key], terms, self.wait, timeout).await?;
+        let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
+        let mut pooled =
+            PooledAcquire::begin(client, vec![key], Some(self.mode), self.priority, self.wait, timeout).await?;
         loop {
             let session = pooled.session().await?;
             let (wait, timeout) = pooled.time_left();
@@ -229,27 +238,32 @@ impl<'a> Lock<'a> {
         if session.state() == SessionState::Lost {
             return Err(LockError::SessionLost);
         }
+        let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
+        let mut ticket = Ticket::take(session.client().router(), self.wait.saturating_add(timeout)).await?;
+        let (wait, timeout) = ticket.time_left(self.wait, timeout);
+        session.note_lock_delay(self.lock_delay);
         let open = session.requests().begin().with_claim(claim.cloned());
         let acquire = Acquire {
             mode: self.mode,
             lease: self.lease.map(to_millis),
-            wait: to_millis(self.wait),
+            wait: to_millis(wait),
             priority: self.priority,
             lock_delay: to_millis(self.lock_delay),
             metadata: self.metadata,
             value: self.value,
             ..Acquire::new(session.id(), open.id(), key.clone())
         };
-        let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
         let clock = &session.client().router().clock;
         let sent = clock.now();
         let command = Command::Acquire(acquire.clone());
         let pending = PendingAcquire { session, unanswered: Some((acquire, open)) };
+        let granting = pin!(wait_for_grant(session, command, wait.saturating_add(timeout)));
         let result = tokio::select! {
             biased;
             () = session.liveness().lost().cancelled() => Err(LockError::SessionLost),
-            result = wait_for_grant(session, command, self.wait.saturating_add(timeout)) => result,
+            result = ticket.run(granting) => result,
         };
+        ticket.end(wait, result.as_ref().map(|grant| to_duration(grant.waited)));
         match result {
             Ok(grant) => {
                 pending.answered();

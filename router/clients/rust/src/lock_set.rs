@@ -8,10 +8,10 @@ mod error;
 mod part;
 mod single_flight;
 
-use std::{fmt, future::Future, ops::Index, sync::Arc, time::Duration};
+use std::{fmt, future::Future, ops::Index, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::future::{join_all, select_all};
-use wardlock_protocol::{FailedMember, Key, Member, Metadata, Mode, Name, Outcome, Token, limits};
+use wardlock_protocol::{FailedMember, Key, Kind, Member, Metadata, Mode, Name, Outcome, Token, limits};
 
 use self::part::SetRequestIds;
 pub(crate) use self::single_flight::SingleFlight;
@@ -24,7 +24,7 @@ use crate::{
     Client, Error, Session, SessionState,
     clock::BootTime,
     guard::Guard,
-    lock::{LockError, Owner, default_timeout, to_millis},
+    lock::{LockError, Owner, default_timeout, to_duration, to_millis, window::Ticket},
     pool::{Claim, PooledAcquire},
     telemetry::Wait,
 };
@@ -171,6 +171,9 @@ impl<'a> LockSet<'a> {
     /// the locks that it already has in the background.
     pub async fn acquire(self) -> Result<Guards, SetError> {
         let members = self.sorted_members()?;
+        for (name, mode) in self.members.iter().filter(|_| !self.wait.is_zero()) {
+            self.owner.check_not_own(Kind::Lock, name, *mode).map_err(|why| why.with_name(name))?;
+        }
         let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
         let wait = Wait::begin(members.first().map_or("", |first| first.key.name.as_str()));
         let result = match self.owner {
@@ -205,7 +208,7 @@ impl<'a> LockSet<'a> {
         timeout: Duration,
     ) -> Result<Guards, SetError> {
         let keys = members.iter().map(|member| member.key.clone()).collect();
-        let mut pooled = PooledAcquire::begin(client, keys, None, self.wait, timeout).await?;
+        let mut pooled = PooledAcquire::begin(client, keys, None, self.priority, self.wait, timeout).await?;
         loop {
             let session = pooled.session().await?;
             let (wait, timeout) = pooled.time_left();
@@ -228,6 +231,9 @@ impl<'a> LockSet<'a> {
         if session.state() == SessionState::Lost {
             return Err(LockError::SessionLost.into());
         }
+        let mut ticket = Ticket::take(session.client().router(), wait.saturating_add(timeout)).await?;
+        let (wait, timeout) = ticket.time_left(wait, timeout);
+        session.note_lock_delay(self.lock_delay);
         let request = LockSetRequest {
             session: session.id(),
             members,
@@ -238,12 +244,16 @@ impl<'a> LockSet<'a> {
             metadata: self.metadata.clone(),
         };
         let ids = SetRequestIds::Native(session.requests().clone(), claim.cloned());
+        let acquiring = pin!(session.client().acquire_all(&request, &ids, Some(timeout)));
         let acquired = tokio::select! {
             biased;
-            () = session.liveness().lost().cancelled() => return Err(LockError::SessionLost.into()),
-            acquired = session.client().acquire_all(&request, &ids, Some(timeout)) => acquired.map_err(|why| refused(session, why))?,
-            () = tokio::time::sleep(wait.saturating_add(timeout)) => return Err(Error::OutcomeUnknown.into()),
+            () = session.liveness().lost().cancelled() => Err(LockError::SessionLost.into()),
+            acquired = ticket.run(acquiring) => acquired.map_err(|why| refused(session, why)),
+            () = tokio::time::sleep(wait.saturating_add(timeout)) => Err(Error::OutcomeUnknown.into()),
         };
+        let waited = |set: &AcquiredSet| set.locks.iter().map(|lock| to_duration(lock.grant.waited)).max();
+        ticket.end(wait, acquired.as_ref().map(|set| waited(set).unwrap_or_default()).map_err(|error| &error.why));
+        let acquired = acquired?;
         let guard = |AcquiredLock { key, grant, until }| {
             let claim = claim.map(|claim| claim.only(&key));
             Guard::new(session.clone(), key, grant, until, claim)

@@ -7,8 +7,8 @@
 //! # Promises
 //! 1. A slot has a name for one acquire at a time, from before the request is sent until its release or its cancel has
 //!    been answered.
-//! 2. At most [`IN_FLIGHT`] waits for one name are unanswered, and as many tries. Further ones [queue] here, in the order
-//!    of their arrival. Guards do not count.
+//! 2. At most [`queue::IN_FLIGHT`] waits of one name and priority are unanswered, and as many tries. Further ones [queue]
+//!    here, by priority and then by arrival. Guards do not count.
 //! 3. A slot opens its session at first use, and replaces it when it is lost. A session that has not been used for a
 //!    whole TTL is closed.
 //! 4. A slot has one lock of each hierarchy at a time, because the locks of one session do not wait for each other there.
@@ -26,10 +26,13 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
-use wardlock_protocol::{Blocked, Key, Mode, Name, hierarchy_root, limits};
+use wardlock_protocol::{Key, Mode, Name, hierarchy_root, limits};
 
-use self::queue::{IN_FLIGHT, QueueId, Queues, Terms, Turn};
-use crate::{Client, Error, LockError, OpenError, Session, SessionBuilder, SessionState, routing::request::FOREVER};
+use self::queue::{QueueId, Queues, Turn};
+use crate::{
+    Client, Error, LockError, OpenError, Session, SessionBuilder, SessionState, lock::unsent::Unsent,
+    routing::request::FOREVER,
+};
 
 /// The number of names at which a slot takes no further acquire. A shard then remembers the outcomes of all requests that
 /// the session has in flight.
@@ -89,7 +92,8 @@ pub(crate) struct PooledAcquire<'a> {
     slot: usize,
     pub(crate) claim: Arc<Claim>,
     /// `None` for a set.
-    terms: Option<Terms>,
+    mode: Option<Mode>,
+    began: Instant,
     /// The end of the wait; `None` if the acquire only tries.
     until: Option<Instant>,
     /// The time at which the acquire returns, with or without an answer.
@@ -102,50 +106,55 @@ impl<'a> PooledAcquire<'a> {
     pub(crate) async fn begin(
         client: &'a Client,
         mut keys: Vec<Key>,
-        terms: Option<Terms>,
+        mode: Option<Mode>,
+        priority: i32,
         wait: Duration,
         timeout: Duration,
     ) -> Result<Self, LockError> {
         client.router().closing.check()?;
-        let (pool, end, timeout) = (client.pool(), Instant::now() + wait.min(FOREVER), timeout.min(FOREVER));
+        let began = Instant::now();
+        let (pool, end, timeout) = (client.pool(), began + wait.min(FOREVER), timeout.min(FOREVER));
         let (until, deadline) = ((!wait.is_zero()).then_some(end), end + timeout);
         let queued = async {
             if until.is_some()
-                && let Ok(turns) = timeout_at(end, pool.queues.turns(&keys, QueueId::Waits)).await
+                && let Ok(turns) = timeout_at(end, pool.queues.turns(&keys, QueueId::Waits, priority)).await
             {
                 return Ok(turns);
             }
             // A wait that ends here still tries, because those ahead of it may merely be in flight. A request just
             // before the deadline could only make the outcome unknown.
-            match timeout_at(deadline - timeout / 4, pool.queues.turns(&keys, QueueId::Tries)).await {
-                Ok(turns) => match terms.and_then(|terms| turns[0].shared_refusal(terms)) {
+            match timeout_at(deadline - timeout / 4, pool.queues.turns(&keys, QueueId::Tries, priority)).await {
+                Ok(turns) => match mode.and_then(|mode| turns[0].shared_refusal(mode)) {
                     Some(by) => Err(if until.is_some() { LockError::WaitTimeout(by) } else { LockError::Held(by) }),
                     None => Ok(turns),
                 },
-                Err(_) if until.is_some() => {
-                    let (holders, waiters) = (Vec::new(), IN_FLIGHT as u32);
-                    Err(LockError::WaitTimeout(Blocked { holders, holder_count: 0, waiters, lock_delay_until: None }))
-                }
                 Err(_) => Err(Error::unavailable("earlier requests for the lock have no answer yet").into()),
             }
         };
+        let unsent = Unsent::new(client.router(), began, || pool.queues.is_stalled(&keys));
         let turns = tokio::select! {
             biased;
-            turns = queued => Mutex::new(turns?),
-            () = client.router().closing.closed() => return Err(Error::Closed.into()),
+            turns = queued => turns,
+            () = client.router().closing.closed() => Err(Error::Closed.into()),
         };
+        let turns = Mutex::new(unsent.end(turns)?);
         // Promise 4. A root has no queue, or the waiters of one name would hold up those of all others.
-        if let Some((Mode::Tree(_), _)) = terms {
+        if let Some(Mode::Tree(_)) = mode {
             keys.extend(root_above(&keys[0]));
         }
         let slot = pool.state.lock().enter(&keys);
         let names = keys.into_iter().map(|key| Arc::new(ClaimedName { pool: Arc::clone(pool), slot, key })).collect();
         let claim = Arc::new(Claim { names, turns });
-        Ok(PooledAcquire { client, slot, claim, terms, until, deadline, has_retried: false })
+        Ok(PooledAcquire { client, slot, claim, mode, began, until, deadline, has_retried: false })
     }
 
     /// Returns the session of the slot.
     pub(crate) async fn session(&self) -> Result<Session, LockError> {
+        let unsent = Unsent::new(self.client.router(), self.began, || true);
+        unsent.end(self.open_session().await)
+    }
+
+    async fn open_session(&self) -> Result<Session, LockError> {
         let mut opening = self.client.pool().open(self.client, self.slot);
         let opened = timeout_at(self.deadline, opening.wait_for(Option::is_some)).await;
         let opened = opened.map_err(|_| self.no_session())?.ok().and_then(|opened| opened.clone());
@@ -180,9 +189,16 @@ impl<'a> PooledAcquire<'a> {
 
     /// Returns the error for the caller. A wait that was over before it was sent has only tried.
     pub(crate) fn failed(&self, error: LockError) -> LockError {
-        let LockError::Held(by) = error else { return error };
-        if let Some(terms) = self.terms {
-            self.claim.turns.lock()[0].share_refusal(terms, &by);
+        let by = match error {
+            LockError::Held(by) => by,
+            // The caller cannot see the request's session, and the client cancels the request, so nothing is in doubt.
+            LockError::Call(Error::OutcomeUnknown) => {
+                return Error::unavailable("the cluster has not answered in time, so the request is cancelled").into();
+            }
+            other => return other,
+        };
+        if let Some(mode) = self.mode {
+            self.claim.turns.lock()[0].share_refusal(mode, &by);
         }
         if self.until.is_some() { LockError::WaitTimeout(by) } else { LockError::Held(by) }
     }
@@ -193,6 +209,13 @@ impl<'a> PooledAcquire<'a> {
         let has_time = self.until.is_some_and(|until| Instant::now() < until);
         matches!(error, LockError::SessionLost | LockError::Cancelled)
             && (!std::mem::replace(&mut self.has_retried, true) || has_time)
+    }
+}
+
+impl Drop for PooledAcquire<'_> {
+    fn drop(&mut self) {
+        // Turns that are left go on with the cancel of the request, if there is one.
+        self.claim.turns.lock().iter_mut().for_each(Turn::abandon);
     }
 }
 

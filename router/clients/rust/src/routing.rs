@@ -56,6 +56,7 @@ use crate::{
     Error, WatchToken,
     clock::{Clock, WallClock},
     closing::Closing,
+    lock::window::Window,
     snapshot::reached::Reached,
     txn::staged::ShardTimes,
     watch::backlog::WatchMemory,
@@ -70,6 +71,8 @@ const MAP_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of seeds that are dialed at once.
 const SEEDS_AT_ONCE: usize = 4;
+/// The time after which a seed counts as silent. It exceeds that of a handshake, so that a slow one is not wasted.
+const SEED_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// A [`Transport`] that can learn the addresses of nodes.
 pub trait Dialer: Transport {
@@ -143,6 +146,7 @@ pub(crate) struct Routing {
     pub(crate) reached: Reached,
     pub(crate) shard_times: ShardTimes,
     retry_budget: RetryBudget,
+    pub(crate) window: Window,
     routes: RwLock<Arc<RouteTable>>,
     /// The node that this client runs in, if any, and the address at which others reach it.
     home: OnceLock<(NodeId, String)>,
@@ -184,6 +188,7 @@ impl ShardRouter {
             reached: Reached::default(),
             shard_times: ShardTimes::default(),
             retry_budget: RetryBudget::default(),
+            window: Window::default(),
             routes: RwLock::new(Arc::new(RouteTable::new(Arc::default(), None))),
             home: OnceLock::new(),
             witnesses: OnceLock::new(),
@@ -438,7 +443,7 @@ impl ShardRouter {
     }
 
     async fn dial(&self, seed: &str) -> Result<NodeId, (String, Option<Rejection>)> {
-        match timeout(SILENCE * 2, self.dialer.dial_seed(seed)).await {
+        match timeout(SEED_TIMEOUT, self.dialer.dial_seed(seed)).await {
             Ok(Ok(node)) => Ok(node),
             Ok(Err(error)) => Err((format!("{seed}: {error}"), error.rejection())),
             Err(_) => Err((format!("{seed} does not answer"), None)),

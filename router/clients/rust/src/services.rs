@@ -14,6 +14,7 @@
 mod keeper;
 pub(crate) mod lasting;
 mod new_instance;
+pub(crate) mod registrations;
 pub(crate) mod watch;
 
 use std::{borrow::Cow, fmt, time::Duration};

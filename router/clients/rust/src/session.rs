@@ -17,6 +17,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wardlock_link::log_queue;
@@ -166,6 +167,7 @@ impl SessionBuilder {
             requests,
             closed,
             keeps_guards: AtomicBool::new(false),
+            lock_delay: Mutex::default(),
             guards: watch::Sender::new(()),
             work: watch::Sender::new(()),
         };
@@ -199,6 +201,8 @@ struct SessionInner {
     closed: AtomicBool,
     /// Whether it was alive at its close, so that its guards may still be in use.
     keeps_guards: AtomicBool,
+    /// The longest lock delay of its requests.
+    lock_delay: Mutex<Duration>,
     /// It has one receiver for each guard of the session.
     guards: watch::Sender<()>,
     /// It has one receiver for each function that runs under a guard of the session.
@@ -279,6 +283,30 @@ impl Session {
     /// Like [`Session::begin_guard`], and a close also waits for that.
     pub(crate) fn begin_work(&self) -> watch::Receiver<()> {
         self.inner.work.subscribe()
+    }
+
+    pub(crate) fn note_lock_delay(&self, delay: Duration) {
+        if !delay.is_zero() {
+            let mut longest = self.inner.lock_delay.lock();
+            *longest = delay.max(*longest);
+        }
+    }
+
+    /// Ends a lost session in the cluster, even if the program keeps its guards. An outage extends sessions, so the next
+    /// request for its locks would otherwise wait for another TTL. A close skips the lock delay, so this waits that long.
+    pub(crate) async fn end_after_loss(self) {
+        if self.keeps_guards() {
+            return;
+        }
+        self.inner.work.closed().await;
+        let (delay, session) = (*self.inner.lock_delay.lock(), self.downgrade());
+        drop(self);
+        tokio::time::sleep(delay).await;
+        if let Some(session) = session.upgrade()
+            && !session.inner.closed.swap(true, Ordering::Relaxed)
+        {
+            session.clean_up(CleanupJob::Close { session: session.id() });
+        }
     }
 
     /// Ends a closed session in the cluster once it is not in use. Waits only for its work, up to the stop timeout.

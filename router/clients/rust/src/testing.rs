@@ -1,7 +1,6 @@
 //! A real cluster for the tests of your own code.
 
 use std::{
-    env,
     ffi::OsStr,
     io::{self, BufRead, BufReader},
     process::{Child, Command, Stdio},
@@ -10,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use crate::{Client, ClientBuilder, DiscoverError};
+use crate::{
+    Client, ClientBuilder, DiscoverError,
+    connect::settings::{text_variable, variable},
+};
 
 /// The timeout of the start and of the stop. It is generous, because tests often run on busy machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,10 +43,10 @@ impl DevCluster {
     ///
     /// If `WARDLOCK_TEST_SERVER` has the URL of a running `wardlock dev`, this uses that cluster, and leaves it running.
     pub fn start() -> io::Result<DevCluster> {
-        if let Some(url) = env::var("WARDLOCK_TEST_SERVER").ok().filter(|url| !url.is_empty()) {
+        if let Some(url) = text_variable("WARDLOCK_TEST_SERVER") {
             return Ok(DevCluster { process: None, url });
         }
-        DevCluster::start_with(env::var_os("WARDLOCK_BINARY").unwrap_or_else(|| "wardlock".into()))
+        DevCluster::start_with(variable("WARDLOCK_BINARY").unwrap_or_else(|| "wardlock".into()))
     }
 
     /// Like [`DevCluster::start`], with the path of the program.

@@ -7,6 +7,8 @@ mod fake;
 mod guards;
 mod late_answers;
 mod lock_sets;
+mod overload;
+mod own_locks;
 mod pool;
 mod registrations;
 mod retries;

@@ -5,11 +5,14 @@ use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 use tokio::time::Instant;
 use wardlock_link::{Backoff, log_queue};
 
-use crate::{Election, Error, Guard, Leadership, Lock, LockError, SessionState, lock::Owner};
+use crate::{
+    Election, Error, Guard, Leadership, Lock, LockError, SessionState,
+    lock::{Owner, own::as_owner},
+};
 
 /// The wait of one campaign of [`Election::lead`]: the longest that the cluster takes.
 const MAX_WAIT: Duration = Duration::from_secs(30 * 86_400);
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Minimum time between two warnings that a candidate cannot campaign.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -19,6 +22,8 @@ impl Lock<'_> {
     /// If the lock is lost or the client is closed, `work` is dropped at its current `await`, and this fails with
     /// [`LockError::SessionLost`] or [`LockError::Expired`]. Tasks and threads that `work` has spawned are not stopped.
     /// A [lease](Lock::lease) limits the run time in the same way.
+    ///
+    /// If `work` asks for a lock that would wait for this one, that fails at once with [`LockError::AlreadyHeld`].
     ///
     /// ```no_run
     /// # async fn example(client: wardlock_client::Client) -> Result<(), wardlock_client::LockError> {
@@ -75,7 +80,7 @@ async fn run<T>(guard: Guard, work: impl AsyncFnOnce(&Guard) -> T) -> Result<T, 
 /// Polls `work` only while the guard is held, and makes a close wait until the guard is dropped.
 pub(crate) async fn while_held<T>(guard: &Guard, work: impl Future<Output = T>) -> Result<T, LockError> {
     guard.begin_work();
-    let (mut lost, mut work) = (pin!(guard.lost()), pin!(work));
+    let (mut lost, mut work) = (pin!(guard.lost()), pin!(as_owner(guard, work)));
     // After a pause of the process, the clock knows of a loss before the timers do.
     let step = poll_fn(|cx| match lost.as_mut().poll(cx).is_pending() && guard.is_held() {
         true => work.as_mut().poll(cx).map(Some),

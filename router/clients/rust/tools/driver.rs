@@ -5,16 +5,17 @@ use std::{
     fs, io,
     path::Path,
     sync::{Arc, Mutex},
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use wardlock_client::{
-    Cache, Client, ConfigError, ConfigView, Error, EventKind, Guard, Guards, Identity, Kind, LastingRegistration,
-    Leadership, LockError, NodeId, OpenError, RegisterError, Session, SessionState, SetError, Token, TxnError, Version,
-    WatchError,
+    Cache, Client, ConfigError, ConfigView, ConnectError, DiscoverError, Error, EventKind, Guard, Guards, Health,
+    Identity, Kind, LastingRegistration, Leadership, LockError, NodeId, OpenError, RegisterError, SessionState,
+    SetError, Token, TxnError, Version, WatchError,
+    internal::{in_background, list_items, variable},
     raw::{
         Dialer,
         wire::{ANY_CLUSTER, Lane},
@@ -91,6 +92,7 @@ async fn execute(command: &Value) -> Result<Value, Failure> {
             match (op, &*held) {
                 ("state", held) => return Ok(json!({"state": held.as_ref().map_or("lost", Held::state)})),
                 ("renew", Some(Held::Lock(guard))) => guard.renew(millis(command, "leaseMs")).await?,
+                ("setHealth", Some(Held::Instance(registration))) => registration.set_health(health(command)),
                 ("proclaim", Some(Held::Leadership(leadership))) => leadership.proclaim(text(command, "value")).await?,
                 _ => {
                     let taken = held.take().ok_or(LockError::Expired)?;
@@ -103,11 +105,34 @@ async fn execute(command: &Value) -> Result<Value, Failure> {
     }
 }
 
-/// Connects on the thread that a program's client has.
 async fn connect(command: &Value) -> Result<Client, Failure> {
-    let command = command.clone();
-    let connecting = Box::pin(async move { connect_through_relays(&command).await });
-    wardlock_client::internal::in_background(connecting).await.expect("a thread")
+    let (client, token_file) = if command["addresses"].is_null() {
+        (connect_by_environment().await?, variable("WARDLOCK_TOKEN_FILE"))
+    } else {
+        let relayed = command.clone();
+        let connecting = Box::pin(async move { connect_through_relays(&relayed).await });
+        (in_background(connecting).await.expect("a thread")?, command["tokenFile"].as_str().map(Into::into))
+    };
+    let ttl = millis(command, "ttlMs").expect("a TTL");
+    let client = client.with_client_id(text(command, "clientId")).with_session_ttl(ttl);
+    let client = millis(command, "stopTimeoutMs").map_or(client.clone(), |limit| client.with_stop_timeout(limit));
+    Ok(match token_file {
+        Some(file) => client.with_token_source(move || fs::read_to_string(&file)),
+        None => client,
+    })
+}
+
+/// The library takes the server as an argument, so the driver has the default that the other clients have.
+async fn connect_by_environment() -> Result<Client, Failure> {
+    let server = std::env::var("WARDLOCK_SERVER").ok().filter(|list| list_items(list).next().is_some());
+    Client::at(server.as_deref().unwrap_or("http://127.0.0.1:7400"), None).await.map_err(|error| {
+        let code = match error {
+            DiscoverError::Address { .. } => "invalid",
+            DiscoverError::Nodes { source: ConnectError::Tls(_), .. } => "tls",
+            _ => "unavailable",
+        };
+        Failure(code, error.to_string())
+    })
 }
 
 async fn connect_through_relays(command: &Value) -> Result<Client, Failure> {
@@ -117,13 +142,7 @@ async fn connect_through_relays(command: &Value) -> Result<Client, Failure> {
     let dialer = Relayed { endpoint, relays: command["relays"].clone() };
     let client = Client::with_dialer(Arc::new(dialer), texts(command, "addresses"));
     client.ready(Duration::from_secs(10)).await?;
-    let ttl = millis(command, "ttlMs").expect("a TTL");
-    let client = client.with_client_id(text(command, "clientId")).with_session_ttl(ttl);
-    let client = millis(command, "stopTimeoutMs").map_or(client.clone(), |limit| client.with_stop_timeout(limit));
-    Ok(match command["tokenFile"].as_str().map(str::to_owned) {
-        Some(file) => client.with_token_source(move || fs::read_to_string(&file)),
-        None => client,
-    })
+    Ok(client)
 }
 
 async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
@@ -139,8 +158,9 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
             let guarded: BoxFuture<'static, _> = Box::pin(async move { guarded(&client, &command).await });
             tokio::task::spawn_blocking(move || runtime.block_on(guarded)).await.expect("no panic")?
         }
+        "order" => order(client, command).await,
         "lock" => {
-            let lock = client.lock(name).wait(wait);
+            let lock = client.lock(name).wait(wait).priority(command["priority"].as_i64().unwrap_or_default() as i32);
             let lock = match text(command, "mode") {
                 "shared" => lock.shared(),
                 "semaphore" => lock.permits(number(command, "permits") as u32),
@@ -205,7 +225,7 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
         "register" => {
             let instance = client.register(text(command, "service"), text(command, "instance"));
             let instance = instance.address(text(command, "address")).port(number(command, "port") as u16);
-            let registration = instance.open().await?;
+            let registration = instance.health(health(command)).open().await?;
             hold(command, registration.ended().map(drop), Held::Instance(registration));
             json!({})
         }
@@ -220,6 +240,28 @@ async fn call(client: &Client, command: &Value) -> Result<Value, Failure> {
         "cache" => store(command, cache(client, text(command, "kind"), text(command, "prefix")).await?),
         op => return Err(Failure("unknown-op", op.to_owned())),
     })
+}
+
+/// Serves one request under a deadline, as a service does.
+async fn order(client: &Client, command: &Value) -> Value {
+    let (began, deadline) = (Instant::now(), millis(command, "deadlineMs").expect("a deadline"));
+    let mut is_done = false;
+    let serving = client.lock(text(command, "name")).wait(deadline.mul_f64(0.6)).run(async |_| {
+        tokio::time::sleep(millis(command, "workMs").unwrap_or_default()).await;
+        is_done = true;
+    });
+    let outcome = match tokio::time::timeout(deadline, serving).await {
+        _ if is_done => "done",
+        Ok(Err(error)) => Failure::from(error).0,
+        _ => "unavailable",
+    };
+    json!({"outcome": outcome, "tookMs": began.elapsed().as_millis() as u64})
+}
+
+async fn nested(client: Client, command: Value) {
+    let result = client.lock(text(&command, "nested")).wait(DAY).run(async |_| ()).await;
+    let code = result.map_or_else(|error| Failure::from(error).0, |()| "ok");
+    println!("{}", json!({"id": command["id"], "event": "nested", "code": code}));
 }
 
 async fn guarded(client: &Client, command: &Value) -> Result<Value, LockError> {
@@ -255,6 +297,11 @@ async fn work(client: &Client, command: &Value) -> Value {
 
     report(command, "began");
     let _stops = SlowToStop(command);
+    if command["spawned"] == true {
+        tokio::spawn(nested(client.clone(), command.clone()));
+    } else if command["nested"].is_string() {
+        nested(client.clone(), command.clone()).await;
+    }
     if command["closes"] == true {
         let _ = client.close().await;
     }
@@ -374,13 +421,13 @@ async fn audit(client: &Client, prefix: &str) -> Result<Object, WatchError> {
 
 impl Held {
     fn state(&self) -> &'static str {
-        let session: Option<&Session> = match self {
-            Held::Lock(guard) => guard.is_held().then(|| guard.session()),
-            Held::Set(guards) => guards.iter().next().filter(|_| guards.is_held()).map(Guard::session),
-            Held::Leadership(leadership) => leadership.is_held().then(|| leadership.session()),
-            Held::Instance(registration) => return registration.ended().now_or_never().map_or("held", |_| "lost"),
+        let state = match self {
+            Held::Lock(guard) => guard.is_held().then(|| guard.session().state()),
+            Held::Set(guards) => guards.iter().next().filter(|_| guards.is_held()).map(|guard| guard.session().state()),
+            Held::Leadership(leadership) => leadership.is_held().then(|| leadership.session().state()),
+            Held::Instance(registration) => Some(registration.state()),
         };
-        match session.map(Session::state) {
+        match state {
             Some(SessionState::Healthy) => "held",
             Some(SessionState::Jeopardy) => "jeopardy",
             Some(SessionState::Lost) | None => "lost",
@@ -421,6 +468,14 @@ fn text<'a>(command: &'a Value, field: &str) -> &'a str {
 
 fn texts<'a>(command: &'a Value, field: &str) -> Vec<&'a str> {
     command[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+fn health(command: &Value) -> Health {
+    match text(command, "health") {
+        "warning" => Health::Warning,
+        "critical" => Health::Critical,
+        _ => Health::Passing,
+    }
 }
 
 fn number(command: &Value, field: &str) -> u64 {
@@ -503,6 +558,7 @@ macro_rules! codes {
 
 codes!(LockError::Call,
     LockError::Held(_) => "held",
+    LockError::AlreadyHeld(_) => "already-held",
     LockError::WaitTimeout(_) => "wait-timeout",
     LockError::Mismatch(_) => "mode-mismatch",
     LockError::SessionLost | LockError::Expired => "lock-lost"

@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use tokio::time::Instant;
 use wardlock_link::tls::Identity;
 use wardlock_placement::NodeId;
 
@@ -16,6 +17,7 @@ use super::{
     address::split_host_port,
     fallback,
     gateway::{Gateway, fetch},
+    settings::list_items,
 };
 use crate::{Client, ClientBuilder, ConnectError, background::in_background};
 
@@ -81,11 +83,13 @@ impl ClientBuilder {
     ///
     /// Of several URLs, separated by commas, it uses the first whose gateway answers.
     pub async fn connect_at(self, server: &str) -> Result<Client, DiscoverError> {
-        if !server.contains("://") || !server.contains(',') {
+        if !server.contains("://") {
             return self.connect_at_one(server).await;
         }
+        // A wrong URL must not go unnoticed until the day on which those before it are down.
+        list_items(server).try_for_each(|url| parse(url).map(drop))?;
         let mut reasons = Vec::new();
-        for url in server.split(',').map(str::trim).filter(|url| !url.is_empty()) {
+        for url in list_items(server) {
             match Box::pin(self.clone().connect_at_one(url)).await {
                 Err(DiscoverError::Gateway { why, .. }) => reasons.push(why),
                 connected => return connected,
@@ -103,7 +107,9 @@ impl ClientBuilder {
         };
         let identity = gateway.is_tls.then(|| self.load_identity()).transpose();
         let identity = identity.map_err(|source| DiscoverError::Nodes { seeds: server.to_owned(), source })?;
+        let asked = Instant::now();
         let ClusterLocation { mut seeds, nodes, cluster, certs, pem } = find(server, identity.as_ref()).await?;
+        let answered_in = asked.elapsed();
         let named = seeds.join(", ");
         // The nodes may move while the client lives, so the gateway stays among the seeds.
         seeds.push(server.to_owned());
@@ -111,7 +117,7 @@ impl ClientBuilder {
         let connecting = Box::pin(async move {
             match pem {
                 Some(pem) => fallback::connect_to_open(builder, &pem, &gateway, &nodes).await,
-                None => fallback::connect(builder, seeds, &gateway, &nodes).await,
+                None => fallback::connect(builder, seeds, &gateway, &nodes, answered_in).await,
             }
         });
         let connected = match is_background {
@@ -140,7 +146,10 @@ pub(crate) async fn find(server: &str, identity: Option<&Identity>) -> Result<Cl
         return Ok(found);
     }
     let wrong = |why| DiscoverError::Address { address: server.to_owned(), why };
-    let seeds: Vec<String> = server.split(',').map(|seed| seed.trim().to_owned()).collect();
+    let seeds: Vec<String> = list_items(server).map(str::to_owned).collect();
+    if seeds.is_empty() {
+        return Err(wrong("no address is given".to_owned()));
+    }
     seeds.iter().try_for_each(|seed| split_host_port(seed).map(|_| ())).map_err(wrong)?;
     Ok(ClusterLocation { seeds, ..ClusterLocation::default() })
 }
@@ -175,12 +184,21 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_are_checked_before_anything_is_asked() {
-        for wrong in ["ftp://h:1", "https://", "h", "h:0", "h:port", ":7401", "http://:80", "a:1,b", "http://h:1/path"]
-        {
+        let urls = [
+            "ftp://h:1",
+            "https://",
+            "http://:80",
+            "http://h:0",
+            "http://h:65536",
+            "http://u@h",
+            "http://h?a",
+            "http://h#a",
+        ];
+        for wrong in urls.into_iter().chain(["h", "h:0", "h:port", ":7401", "a:1,b", " , "]) {
             let error = find(wrong, None).await.expect_err(wrong);
             assert!(matches!(error, DiscoverError::Address { .. }), "{wrong}: {error}");
         }
-        let found = find("a:1, b:2", None).await.expect("two seeds");
+        let found = find("a:1, b:2,", None).await.expect("two seeds");
         assert_eq!(
             found,
             ClusterLocation { seeds: vec!["a:1".to_owned(), "b:2".to_owned()], ..ClusterLocation::default() }

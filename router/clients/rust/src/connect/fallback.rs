@@ -27,7 +27,7 @@ use wardlock_placement::NodeId;
 use super::gateway::Gateway;
 use crate::{Client, ClientBuilder, ConnectError, Error};
 
-/// The time that UDP has before the tunnel is tried, too.
+/// The minimum time that UDP has before the tunnel is tried, too.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// The minimum time for the last attempt over UDP.
 const LAST_CHANCE: Duration = Duration::from_millis(400);
@@ -38,26 +38,37 @@ const PAUSE_MS: std::ops::Range<u64> = 50..250;
 /// The maximum size of a message from the gateway, which is one datagram.
 const MESSAGE_BYTES: usize = 64 << 10;
 
-/// Connects to the seeds over UDP, or else to these nodes through the gateway.
+/// Connects to the seeds over UDP, or else to these nodes through the gateway, which has named them in `answered_in`.
 pub(super) async fn connect(
     builder: ClientBuilder,
     seeds: Vec<String>,
     gateway: &Gateway,
     nodes: &[NodeId],
+    answered_in: Duration,
 ) -> Result<Client, ConnectError> {
     let identity = builder.load_identity()?;
+    // A slow gateway means slow nodes or a slow machine, and the handshakes of a tunnel would add to their load.
+    let head_start = (4 * answered_in).min(builder.timeout / 2).max(HEAD_START);
     let builder = builder.identity(identity.clone());
     let mut direct = pin!(builder.clone().connect_here(seeds.clone()));
     let mut tunneled = pin!(async {
-        sleep(HEAD_START).await;
+        sleep(head_start).await;
         let began = Instant::now();
-        through_tunnel(&builder, &identity, gateway, nodes).await.map(|client| (client, began.elapsed()))
+        // This attempt ends before the one over UDP, so that the error can name both causes.
+        let limit = builder.timeout.saturating_sub(head_start + 3 * HEAD_START).max(builder.timeout / 4);
+        through_tunnel(&builder.clone().timeout(limit), &identity, gateway, nodes)
+            .await
+            .map(|client| (client, began.elapsed()))
     });
+    let mut has_socket = true;
     let (client, took) = tokio::select! {
         biased;
         connected = &mut direct => match connected {
             // The process may not even open a UDP socket.
-            Err(error @ ConnectError::Bind(_)) => tunneled.await.map_err(|why| with_cause(error, &why))?,
+            Err(error @ ConnectError::Bind(_)) => {
+                has_socket = false;
+                tunneled.await.map_err(|why| with_cause(error, &why))?
+            }
             connected => return connected,
         },
         connected = &mut tunneled => match connected {
@@ -66,8 +77,11 @@ pub(super) async fn connect(
         },
     };
     // The nodes may have been down or slow until now. A client that can do without the gateway must not depend on it.
-    if let Ok(Ok(client)) = timeout(LAST_CHANCE.max(2 * took), builder.clone().connect_here(seeds)).await {
-        return Ok(client);
+    let last_chance = timeout(LAST_CHANCE.max(2 * took), builder.clone().connect_here(seeds));
+    tokio::select! {
+        biased;
+        Ok(client) = &mut direct, if has_socket => return Ok(client),
+        connected = last_chance => if let Ok(Ok(client)) = connected { return Ok(client) },
     }
     log_queue::emit(move || tracing::info!("no node answers over UDP: connected over TCP, through the gateway"));
     Ok(client)
@@ -109,9 +123,7 @@ async fn through_tunnel(
         Endpoint::tunneled(identity, &builder.cluster, LinkConfig::default()).map_err(|error| error.to_string())?;
     tokio::spawn(keep_open(tunnel, first, gateway.clone(), identity.clone()));
     let client = Client::with_dialer(Arc::new(endpoint), nodes.iter().copied().map(Tunnel::seed));
-    // The attempt over UDP has begun earlier. This one ends first, so that the error can name both causes.
-    let limit = builder.timeout.saturating_sub(4 * HEAD_START).max(builder.timeout / 2);
-    client.connected(limit).await.map_err(|error| error.to_string())?;
+    client.connected(builder.timeout).await.map_err(|error| error.to_string())?;
     Ok(client)
 }
 

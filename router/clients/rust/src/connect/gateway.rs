@@ -3,22 +3,23 @@
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, header};
+use http::{Request, Response, StatusCode, Uri, header, uri::InvalidUri};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{body::Incoming, upgrade::Upgraded};
-use hyper_util::rt::TokioIo;
+use hyper_util::{client::proxy::matcher::Intercept, rt::TokioIo};
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, ToSocketAddrs, lookup_host},
 };
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
+use tokio_util::either::Either;
 use wardlock_link::{
     race::{NEXT_ADDRESS_DELAY, first_success},
     tls::Identity,
 };
 
-use super::address::split_host_port;
+use super::{proxy::proxy_for, settings::text_variable};
 
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,39 +35,76 @@ const DOCUMENT_BYTES: usize = 1 << 20;
 const TEXT_BYTES: usize = 32 << 20;
 
 /// The address of a gateway.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Gateway {
     /// A name or an IP address, without brackets.
     host: String,
     port: u16,
     /// The host and the port as they were given.
     authority: String,
+    /// The path below which a proxy serves the gateway, or nothing.
+    prefix: String,
     pub(crate) is_tls: bool,
+    proxy: Option<Intercept>,
 }
 
 impl Gateway {
-    /// Parses `http://host:port`, `https://host:port` or `https://host`. Returns `None` for a text that is no URL.
-    pub(crate) fn parse(url: &str) -> Result<Option<Gateway>, String> {
-        let (is_tls, authority) = match url.split_once("://") {
-            None => return Ok(None),
-            Some((scheme @ ("http" | "https"), rest)) => (scheme == "https", rest.trim_end_matches('/')),
-            Some(_) => return Err(format!("{url:?} is neither http(s)://HOST:PORT nor HOST:PORT of a node")),
+    /// Parses an `http://` or `https://` URL. Returns `None` for a text that is no URL.
+    pub(crate) fn parse(text: &str) -> Result<Option<Gateway>, String> {
+        if !text.contains("://") {
+            return Ok(None);
+        }
+        if text.contains('@') {
+            return Err("a gateway's URL must not have a user or a password".to_owned());
+        }
+        let invalid = |why: &str| format!("{text:?} is not a gateway's URL: {why}");
+        let url: Uri = text.parse().map_err(|error: InvalidUri| invalid(&error.to_string()))?;
+        let is_tls = match url.scheme_str() {
+            Some(scheme @ ("http" | "https")) => scheme == "https",
+            _ => return Err(format!("{text:?} is neither http(s)://HOST:PORT nor HOST:PORT of a node")),
         };
-        let has_port = authority.contains(':') && !authority.ends_with(']');
-        let complete = if is_tls && !has_port { format!("{authority}:443") } else { authority.to_owned() };
-        let (host, port) = split_host_port(&complete)?;
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        Ok(Some(Gateway { host, port, authority: authority.to_owned(), is_tls }))
+        if text.contains(['?', '#']) {
+            return Err(invalid("it has a query or a fragment"));
+        }
+        let authority = url.authority().filter(|it| !it.host().is_empty()).ok_or_else(|| invalid("it has no host"))?;
+        let port = match authority.port_u16() {
+            Some(port @ 1..) => port,
+            None if authority.as_str() == authority.host() => {
+                if is_tls {
+                    443
+                } else {
+                    80
+                }
+            }
+            _ => return Err(invalid("its port must be a number from 1 to 65535")),
+        };
+        let path = url.path().trim_end_matches('/');
+        let mut gateway = Gateway {
+            host: without_brackets(authority.host()).to_ascii_lowercase(),
+            port,
+            authority: authority.to_string(),
+            prefix: path.strip_suffix("/api/v1").unwrap_or(path).to_owned(),
+            is_tls,
+            proxy: None,
+        };
+        if !gateway.is_loopback() && !gateway.host.ends_with(".localhost") {
+            gateway.proxy = proxy_for(&url, text_variable)?;
+        }
+        Ok(Some(gateway))
     }
 
     pub(crate) fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
+    fn get(&self, path: &str) -> http::request::Builder {
+        Request::get(format!("{}{path}", self.prefix))
+    }
+
     /// Fetches the `/cluster` document. HTTPS needs the identity.
     pub(crate) async fn cluster(&self, identity: Option<&Identity>) -> Result<Value, String> {
         let read = async {
-            let response = self.send(Request::get(CLUSTER), identity).await?;
+            let response = self.send(self.get(CLUSTER), identity).await?;
             if !response.status().is_success() {
                 return Err(refusal(CLUSTER, response).await);
             }
@@ -78,7 +116,8 @@ impl Gateway {
     /// Opens the connection of a tunnel. It carries WebSocket frames.
     pub(crate) async fn tunnel(&self, identity: &Identity) -> Result<TokioIo<Upgraded>, String> {
         let key: u128 = wardlock_link::random::any();
-        let request = Request::get(TUNNEL)
+        let request = self
+            .get(TUNNEL)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
             .header(header::SEC_WEBSOCKET_VERSION, "13")
@@ -105,17 +144,41 @@ impl Gateway {
         identity: Option<&Identity>,
     ) -> Result<Response<Incoming>, String> {
         let request = request.header(header::HOST, &self.authority).body(Empty::new()).map_err(|e| e.to_string())?;
-        let stream = connect((self.host.as_str(), self.port)).await;
-        // `wardlock dev` is no advice for an installed cluster that is down.
-        let advice = if self.is_tls || !self.is_loopback() { "" } else { NOT_RUNNING };
-        let stream = stream.map_err(|e| format!("{e}{advice}"))?;
-        stream.set_nodelay(true).map_err(|e| e.to_string())?;
+        let stream = if let Some(proxy) = &self.proxy {
+            let through = Box::pin(self.connect_through(proxy)).await;
+            Either::Left(through.map_err(|why| format!("the proxy {} has failed: {why}", proxy.uri()))?)
+        } else {
+            // `wardlock dev` is no advice for an installed cluster that is down.
+            let advice = if self.is_tls || !self.is_loopback() { "" } else { NOT_RUNNING };
+            Either::Right(connect((self.host.as_str(), self.port)).await.map_err(|e| format!("{e}{advice}"))?)
+        };
         let Some(identity) = identity.filter(|_| self.is_tls) else { return exchange(stream, request).await };
         let config = identity.client_config(&[b"http/1.1"]).map_err(|e| e.to_string())?;
         let name = ServerName::try_from(self.host.clone()).map_err(|e| e.to_string())?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         exchange(stream.map_err(|error| handshake_failure(&error))?, request).await
     }
+
+    /// Has a proxy connect to the gateway.
+    async fn connect_through(&self, proxy: &Intercept) -> Result<TokioIo<Upgraded>, String> {
+        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        let target = format!("{host}:{}", self.port);
+        let mut request = Request::connect(&target).header(header::HOST, &target);
+        if let Some(credentials) = proxy.basic_auth() {
+            request = request.header(header::PROXY_AUTHORIZATION, credentials);
+        }
+        let request = request.body(Empty::new()).map_err(|e| e.to_string())?;
+        let address = (without_brackets(proxy.uri().host().unwrap_or_default()), proxy.uri().port_u16().unwrap_or(80));
+        let response = exchange(connect(address).await.map_err(|e| e.to_string())?, request).await?;
+        if !response.status().is_success() {
+            return Err(format!("it answers {} to CONNECT", response.status()));
+        }
+        hyper::upgrade::on(response).await.map(TokioIo::new).map_err(|error| error.to_string())
+    }
+}
+
+fn without_brackets(host: &str) -> &str {
+    host.trim_matches(['[', ']'])
 }
 
 /// Reads the text at a path of a gateway. The bearer token is sent only over TLS or loopback.
@@ -124,7 +187,7 @@ pub async fn fetch(url: &str, path: &str, identity: Option<&Identity>, bearer: O
     if gateway.is_tls && identity.is_none() {
         return Err("HTTPS needs a client certificate".to_owned());
     }
-    let mut request = Request::get(path);
+    let mut request = gateway.get(path);
     if let Some(bearer) = bearer.filter(|_| gateway.is_tls || gateway.is_loopback()) {
         request = request.header(header::AUTHORIZATION, format!("Bearer {bearer}"));
     }
@@ -142,7 +205,9 @@ pub async fn fetch(url: &str, path: &str, identity: Option<&Identity>, bearer: O
 /// Connects to the first address of a host that answers.
 async fn connect(host: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let attempts = lookup_host(host).await?.map(TcpStream::connect);
-    first_success(attempts, NEXT_ADDRESS_DELAY, io::Error::other("the host has no address")).await
+    let stream = first_success(attempts, NEXT_ADDRESS_DELAY, io::Error::other("the host has no address")).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 async fn exchange<S>(stream: S, request: Request<Empty<Bytes>>) -> Result<Response<Incoming>, String>
@@ -192,6 +257,8 @@ async fn refusal(path: &str, response: Response<Incoming>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
     fn parsed(url: &str) -> Gateway {
@@ -218,6 +285,39 @@ mod tests {
             let gateway = parsed(url);
             assert_eq!((gateway.host.as_str(), gateway.port, gateway.is_tls), (host, port, true));
         }
+    }
+
+    #[test]
+    fn a_url_may_have_a_prefix_and_the_path_of_the_api() {
+        for (url, prefix) in [("HTTP://A", ""), ("http://a/api/v1/", ""), ("http://a:80/locks/api/v1", "/locks")] {
+            let gateway = parsed(url);
+            assert_eq!((gateway.host.as_str(), gateway.port, gateway.prefix.as_str()), ("a", 80, prefix));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_proxy_gets_the_gateways_name_and_its_own_credentials() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let proxy = format!("me:secret@{}", listener.local_addr().expect("an address"));
+        let url = "http://wl.test:7400/locks";
+        let proxy = proxy_for(&url.parse().expect(url), |name| (name == "HTTP_PROXY").then(|| proxy.clone()));
+        let gateway = Gateway { proxy: proxy.expect("valid"), ..parsed(url) };
+        let serve = async {
+            let (mut stream, mut heads) = (listener.accept().await.expect("a connection").0, String::new());
+            for answer in ["HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n7"] {
+                while !heads.ends_with("\r\n\r\n") {
+                    heads.push(stream.read_u8().await.expect("a request").into());
+                }
+                heads.push('|');
+                stream.write_all(answer.as_bytes()).await.expect("written");
+            }
+            heads
+        };
+        let (document, heads) = tokio::join!(gateway.cluster(None), serve);
+        assert_eq!(document, Ok(7.into()));
+        let (outer, inner) = heads.split_once('|').expect("two requests");
+        assert!(outer.starts_with("CONNECT wl.test:7400 ") && outer.contains("Basic bWU6c2VjcmV0"), "{outer}");
+        assert!(inner.starts_with("GET /locks/api/v1/cluster ") && !inner.contains("Basic"), "{inner}");
     }
 
     #[test]

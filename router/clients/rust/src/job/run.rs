@@ -94,13 +94,13 @@ async fn try_start(lock: &Lock<'_>, at_least: Duration) -> Result<Attempt, LockE
         Owner::Pool(client) => client,
     };
     let keys = vec![Key::lock(Name::new(lock.name)?)];
-    // Without terms, because another task's refusal says nothing about the record.
-    let mut pooled = PooledAcquire::begin(client, keys, None, Duration::ZERO, GIVE_UP).await?;
+    // Without a mode, because another task's refusal says nothing about the record.
+    let mut pooled = PooledAcquire::begin(client, keys, None, 0, Duration::ZERO, GIVE_UP).await?;
     loop {
         let run = Run::new(&pooled.session().await?, steps.clone());
         match run.take(lock, Some(&pooled.claim), at_least).await {
             Err(error) if pooled.retries_after(&error) => {}
-            result => return result.inspect(|_| pooled.granted()),
+            result => return result.inspect(|_| pooled.granted()).map_err(|error| pooled.failed(error)),
         }
     }
 }

@@ -17,9 +17,10 @@ pub enum LockError {
     Held(Blocked),
     /// The lock was not free within the wait.
     WaitTimeout(Blocked),
-    /// This session already holds the lock by another request, with this grant.
+    /// The caller holds this grant, which is in the request's way: in the same session, or because the request comes from
+    /// the work of [`Lock::run`](crate::Lock::run).
     AlreadyHeld(Box<Grant>),
-    /// The lock is in use in another mode, or with another number of permits.
+    /// The lock is in use in another mode.
     Mismatch(Mode),
     /// A limit is reached, or a field is outside its limits.
     Limit(Limit),
@@ -37,7 +38,7 @@ pub enum LockError {
     /// The wait was part of a deadlock and was ended so that the other sessions can go on. Release what you hold, and
     /// retry with backoff.
     Deadlock(DeadlockCycle),
-    /// The call failed. After [`Error::OutcomeUnknown`] the client releases a possible grant in the background.
+    /// The call failed. If an acquire has had no answer, the client releases a possible grant in the background.
     Call(Error),
 }
 
@@ -55,7 +56,7 @@ impl LockError {
             LockError::Held(by) => write!(f, "{lock} {}", blocked_text(by)),
             LockError::WaitTimeout(by) => write!(f, "timed out waiting for {lock}: it {}", blocked_text(by)),
             LockError::AlreadyHeld(grant) => {
-                write!(f, "this session already holds {lock}, as {}; locks are not reentrant", grant.lock_id)
+                write!(f, "the caller already holds {lock}, as {}; locks are not reentrant", grant.lock_id)
             }
             LockError::Mismatch(Mode::Tree(_)) => write!(
                 f,

@@ -18,12 +18,15 @@ use tokio_util::sync::CancellationToken;
 use wardlock_link::{Backoff, random};
 use wardlock_protocol::{EndReason, EventKind, Health, InstanceView, Kind, Metadata, Name, SessionId};
 
-use super::{RegisterError, Registration, RegistrationBuilder, new_instance::NewInstance};
-use crate::{Client, Error, OpenError, Session, SessionState, Watch, WatchError, session::home::session_for};
+use super::{RegisterError, Registration, RegistrationBuilder, new_instance::NewInstance, registrations::Entry};
+use crate::{
+    Client, Error, OpenError, Session, SessionState, Watch, WatchError,
+    session::{home::session_for, liveness::Liveness},
+};
 
 /// The maximum time between two checks of the instance. A shorter TTL takes its place.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+const CHECK_INTERVAL: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// Minimum time between two warnings that the instance cannot be registered.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -38,12 +41,15 @@ pub(super) struct Plan {
 
 /// The state that the task publishes to its handle.
 pub(super) struct Status {
-    pub(super) session: SessionId,
+    /// The session in which the instance was last registered.
+    pub(super) session: Arc<Liveness>,
+    pub(super) is_listed: bool,
     pub(super) ended: Option<RegisterError>,
 }
 
 pub(super) struct Keeper {
     plan: Plan,
+    entry: Entry,
     current: Current,
     state: State,
     /// The session of an attempt that has not succeeded, but may have registered the instance.
@@ -104,8 +110,18 @@ impl Keeper {
     pub(super) async fn start(plan: Plan) -> Result<Keeper, RegisterError> {
         let session = plan.open_session().await?;
         let current = plan.register(&session, true).await?;
-        let status = watch::Sender::new(Status { session: session.id(), ended: None });
-        Ok(Keeper { plan, current, state: State::Listed, attempt: None, may_read: true, warned_at: None, status })
+        let status = watch::Sender::new(Status { session: session.liveness().clone(), is_listed: true, ended: None });
+        let entry = plan.client.inner.registrations.enter(&plan.new.service, &plan.new.instance);
+        Ok(Keeper {
+            plan,
+            entry,
+            current,
+            state: State::Listed,
+            attempt: None,
+            may_read: true,
+            warned_at: None,
+            status,
+        })
     }
 
     pub(super) fn status(&self) -> watch::Receiver<Status> {
@@ -114,11 +130,12 @@ impl Keeper {
 
     /// Keeps the instance registered until it is stopped or must give up, and then removes it.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), RegisterError> {
-        let client = self.plan.client.clone();
+        let (client, superseded) = (self.plan.client.clone(), self.entry.superseded.clone());
         let ended = tokio::select! {
             biased;
             () = stop.cancelled() => return self.leave().await,
             () = client.router().closing.closed() => Error::Closed.into(),
+            () = superseded.cancelled() => RegisterError::Taken,
             ended = self.keep() => ended,
         };
         self.status.send_modify(|status| status.ended = Some(ended));
@@ -180,7 +197,7 @@ impl Keeper {
             let session = self.attempt.insert(self.plan.open_session().await?);
             self.current = self.plan.register(session, self.may_read).await?;
             (self.attempt, self.warned_at) = (None, None);
-            self.status.send_modify(|status| status.session = self.current.registration.session().id());
+            self.status.send_modify(|status| status.session = self.session().liveness().clone());
             self.enter(State::Listed, "the instance is registered again");
         }
         Ok(())
@@ -216,7 +233,7 @@ impl Keeper {
                 );
             }
             None if self.state == State::Listed && self.was_deregistered().await? => return Err(RegisterError::Taken),
-            _ => self.state = State::Unlisted,
+            _ => self.set_state(State::Unlisted),
         }
         Ok(())
     }
@@ -256,9 +273,15 @@ impl Keeper {
     }
 
     fn enter(&mut self, state: State, warning: &str) {
-        if std::mem::replace(&mut self.state, state) != state {
+        if self.state != state {
+            self.set_state(state);
             (self.plan.warn)(warning.to_owned());
         }
+    }
+
+    fn set_state(&mut self, state: State) {
+        self.state = state;
+        self.status.send_modify(|status| status.is_listed = state == State::Listed);
     }
 
     fn session(&self) -> &Session {

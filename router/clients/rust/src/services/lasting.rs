@@ -11,7 +11,7 @@ use super::{
     keeper::{Keeper, Plan, Status},
     new_instance::{NewInstance, setters},
 };
-use crate::{Client, Error};
+use crate::{Client, Error, SessionState};
 
 /// An instance to keep registered. Its methods set the options, and [`open`](Self::open) registers it.
 #[derive(Clone, Debug)]
@@ -52,19 +52,27 @@ pub async fn open_registration(
     let LastingRegistrationBuilder { client, new } = builder;
     let (runtime, new) = (client.inner.runtime.clone(), Arc::new(new));
     let (health, wanted_health) = watch::channel(new.health);
-    let plan = Plan { client, new: Arc::clone(&new), session_metadata, health: wanted_health, warn: Box::new(warn) };
+    let plan = Plan {
+        client: client.clone(),
+        new: Arc::clone(&new),
+        session_metadata,
+        health: wanted_health,
+        warn: Box::new(warn),
+    };
     let keeper = Keeper::start(plan).await?;
     let (status, stop) = (keeper.status(), CancellationToken::new());
     let task = runtime.spawn(keeper.run(stop.clone()));
-    Ok(LastingRegistration { new, health, status, task, stop: stop.drop_guard() })
+    Ok(LastingRegistration { client, new, health, status, task, stop: stop.drop_guard() })
 }
 
 /// An instance that the client keeps registered. Dropping it deregisters the instance in the background.
 ///
 /// If its session is lost, the client logs a warning and registers the instance again, for as long as that takes. If
 /// another process registers the same id, the client waits until the id is free again, which it notices within 5 seconds.
+/// If the same client registers it, this registration ends.
 #[must_use = "a registration that is dropped removes its instance"]
 pub struct LastingRegistration {
+    client: Client,
     new: Arc<NewInstance>,
     health: watch::Sender<Health>,
     status: watch::Receiver<Status>,
@@ -85,7 +93,20 @@ impl LastingRegistration {
 
     /// Returns the id of the session in which the instance was last registered.
     pub fn session_id(&self) -> SessionId {
-        self.status.borrow().session
+        self.status.borrow().session.id
+    }
+
+    /// Returns [`SessionState::Healthy`] while the instance is listed, and [`SessionState::Lost`] once the registration has
+    /// [ended](Self::ended). It is in jeopardy during an outage, and while another process has its id.
+    pub fn state(&self) -> SessionState {
+        let status = self.status.borrow();
+        if status.ended.is_some() || self.client.router().closing.is_closed() {
+            SessionState::Lost
+        } else if status.is_listed {
+            status.session.state().min(SessionState::Jeopardy)
+        } else {
+            SessionState::Jeopardy
+        }
     }
 
     /// Sets the health of the instance. The client reports it in the background, after an outage if necessary.
@@ -94,7 +115,8 @@ impl LastingRegistration {
     }
 
     /// Completes when the client has given up the registration for good, and returns the reason: the client is closed, the
-    /// cluster refuses its credential, or somebody has deregistered the instance ([`RegisterError::Taken`]).
+    /// cluster refuses its credential, or the instance is [taken](RegisterError::Taken) because somebody has deregistered it
+    /// or the same client has registered its id again.
     pub fn ended(&self) -> impl Future<Output = RegisterError> + Send + use<> {
         let mut status = self.status.clone();
         async move {

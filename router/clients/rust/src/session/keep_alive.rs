@@ -66,7 +66,7 @@ impl KeepAliveLoop {
                 sessions.insert(&liveness, now);
             }
             while let Some(id) = sessions.next(now) {
-                if let Some(liveness) = sessions.update(id, now) {
+                if let Some(liveness) = sessions.update(id, now, router) {
                     for (shard, grants) in liveness.grants.by_shard(router) {
                         if checking.insert((id, shard)) {
                             let liveness = Arc::clone(&liveness);
@@ -133,7 +133,7 @@ impl Sessions {
     }
 
     /// Updates a session that is due, and schedules it again. Returns it if a keep-alive must be sent now.
-    fn update(&mut self, id: SessionId, now: BootTime) -> Option<Arc<Liveness>> {
+    fn update(&mut self, id: SessionId, now: BootTime, router: &ShardRouter) -> Option<Arc<Liveness>> {
         let entry = self.entries.get_mut(&id)?;
         let liveness = entry.liveness.upgrade();
         let Some((liveness, state)) = liveness.map(|liveness| (liveness.clone(), liveness.state())) else {
@@ -142,6 +142,9 @@ impl Sessions {
         };
         if state == SessionState::Lost {
             self.entries.remove(&id);
+            if let Some(session) = router.closing.session(id) {
+                tokio::spawn(session.end_after_loss());
+            }
             return None;
         }
         let is_due = entry.send_at.is_some_and(|send_at| send_at <= now);

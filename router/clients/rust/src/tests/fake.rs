@@ -16,7 +16,7 @@ use wardlock_placement::{
     Epoch, Group, GroupId, HashKey, MapVersion, Node, NodeId, Range, Replica, ReplicaId, ShardMap,
 };
 use wardlock_protocol::*;
-use wardlock_wire::{Body, ClientCall, Lane, Op, Refusal, Response};
+use wardlock_wire::{Body, ClientCall, FinishedRequest, Lane, Op, Refusal, Response};
 
 use crate::{BootTime, Client, Clock, routing::Dialer};
 
@@ -41,6 +41,8 @@ pub(super) struct Fake {
     pub(super) peers: Mutex<BTreeMap<NodeId, String>>,
     /// The cause of every call that is not sent.
     pub(super) rejection: Mutex<Option<Rejection>>,
+    /// The calls that the client has measured itself.
+    pub(super) reports: Mutex<Vec<FinishedRequest>>,
     pending: Arc<Pending>,
 }
 
@@ -57,6 +59,7 @@ impl Fake {
             is_crowded: AtomicBool::new(false),
             peers: Mutex::default(),
             rejection: Mutex::default(),
+            reports: Mutex::default(),
             pending: Pending::new(),
         })
     }
@@ -84,6 +87,10 @@ impl Fake {
 }
 
 impl Transport for Fake {
+    fn report(&self, _: NodeId, request: FinishedRequest) {
+        self.reports.lock().expect("reports").push(request);
+    }
+
     fn call(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {
         let waiting = match self.pending.enter() {
             Ok(waiting) => waiting,

@@ -245,3 +245,15 @@ async fn after_a_wait_the_next_part_of_a_set_has_a_newer_id_than_the_calls_meanw
     let sent: Vec<u64> = fake.writes().into_iter().filter_map(seq).collect();
     assert!(sent.len() == 3 && sent.is_sorted(), "{sent:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_higher_priority_passes_the_local_queue() {
+    let fake = slow(SECOND);
+    let client = fake.client().await;
+    let priorities = [0; 100].into_iter().chain([-1, 9, 9]);
+    let waits = priorities.map(|priority| client.lock("a").wait(60 * SECOND).priority(priority).acquire());
+    assert!(timeout(SECOND, join_all(waits)).await.is_err());
+    let sent =
+        [-1, 0, 9].map(|priority| count(&fake, |it| matches!(it, Command::Acquire(it) if it.priority == priority)));
+    assert_eq!(sent, [0, IN_FLIGHT, 2]);
+}

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use wardlock_protocol::*;
 
 use super::services::{Shard, key, name};
-use crate::{Client, Error, LastingRegistration, RegisterError};
+use crate::{Client, Error, LastingRegistration, RegisterError, SessionState};
 
 /// Longer than a TTL, a check's interval and the longest backoff.
 const A_WHILE: Duration = Duration::from_secs(30);
@@ -63,23 +63,25 @@ async fn an_instance_that_is_deregistered_in_an_outage_does_not_return() {
 async fn an_earlier_owner_of_an_id_waits_until_it_is_free() {
     let shard = Shard::new();
     let (client, _fake) = shard.client().await;
-    let _first = register(&client, 1).await;
-    let second = register(&client, 2).await;
+    let (first, successor) = (register(&client, 1).await, client.with_client_id("successor"));
+    let second = register(&successor, 2).await;
     let taken = client.service("pay").instance("i").await.unwrap();
     sleep(A_WHILE).await;
     assert_eq!(client.service("pay").instance("i").await.unwrap(), taken);
+    assert_eq!((first.state(), second.state()), (SessionState::Jeopardy, SessionState::Healthy));
     drop(second);
     sleep(A_WHILE).await;
     assert_eq!(listed(&client).await, Some((1, Health::Passing)));
+    assert_eq!(first.state(), SessionState::Healthy);
 
     // This owner comes and goes between two checks.
-    register(&client, 3).await.deregister().await.unwrap();
+    register(&successor, 3).await.deregister().await.unwrap();
     sleep(A_WHILE).await;
     assert_eq!(listed(&client).await, Some((1, Health::Passing)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registration_ends_when_it_is_removed_or_its_client_is_closed() {
+async fn a_registration_ends_when_it_is_removed_or_superseded_or_its_client_is_closed() {
     let shard = Shard::new();
     let (client, _fake) = shard.client().await;
     let removed = register(&client, 1).await;
@@ -88,7 +90,11 @@ async fn a_registration_ends_when_it_is_removed_or_its_client_is_closed() {
     sleep(A_WHILE).await;
     assert_eq!(listed(&client).await, None);
 
-    let closed = register(&client, 2).await;
+    let superseded = register(&client, 2).await;
+    let closed = register(&client, 3).await;
+    assert_eq!(timeout(A_WHILE, superseded.ended()).await, Ok(RegisterError::Taken));
+    sleep(A_WHILE).await;
+    assert_eq!((superseded.state(), listed(&client).await), (SessionState::Lost, Some((3, Health::Passing))));
     client.close().await.unwrap();
     assert_eq!(timeout(A_WHILE, closed.ended()).await, Ok(Error::Closed.into()));
 }

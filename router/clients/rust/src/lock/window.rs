@@ -1,0 +1,227 @@
+//! Keeps a client useful while it has more acquires than the cluster can answer before their callers give up.
+//!
+//! In such an overload every request would be granted just too late, and then cost a cancel as well. The client cannot see
+//! a caller's `timeout`, so it learns the callers' patience from the age at which they drop their requests. While that
+//! happens and answers are slow, a window limits the acquires in flight, so that they are answered in a third of that time.
+//! The others queue here, where giving up costs nothing. The newest goes first, because it has the most time left.
+//!
+//! # Promises
+//! 1. There is no window unless callers give up *and* answers are slow. Giving up on a busy lock throttles nobody.
+//! 2. A request leaves the window after the callers' patience, so one that waits for its lock holds up no others.
+//! 3. A request that has waited for twice that patience goes first, so a patient caller does not starve.
+
+use std::{
+    collections::BTreeMap,
+    ops::RangeInclusive,
+    pin::Pin,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
+
+use super::{LockError, unsent::Unsent};
+use crate::{Error, routing::ShardRouter};
+
+/// The ages at which a dropped request counts as a missed deadline.
+const PATIENCE: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(10);
+/// How long the window lasts after the last missed deadline.
+const LINGER: Duration = Duration::from_secs(1);
+const FIRST_SIZE: f64 = 128.0;
+const MIN_SIZE: f64 = 32.0;
+/// The change of the size for each answer. In one round trip, the window grows by a quarter or shrinks by half.
+const GROWTH: f64 = 0.25;
+const SHRINKAGE: f64 = 0.5;
+
+/// The window of one client.
+#[derive(Default)]
+pub(crate) struct Window {
+    /// The latency of the last answer in microseconds, without its wait for the lock.
+    latency_us: AtomicU64,
+    /// Whether the state has a limit. Without one, no request locks the state.
+    is_limited: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    limit: Option<Limit>,
+    in_flight: usize,
+    arrivals: u64,
+    queue: BTreeMap<u64, (Instant, oneshot::Sender<()>)>,
+}
+
+struct Limit {
+    size: f64,
+    patience: Duration,
+    /// The lowest latency under this limit. No smaller window could beat it.
+    fastest: Duration,
+    until: Instant,
+}
+
+impl Limit {
+    fn shrink(&mut self) {
+        self.size = (self.size - SHRINKAGE).max(MIN_SIZE);
+    }
+
+    fn note_answer(&mut self, latency: Duration, is_full: bool) {
+        self.fastest = self.fastest.min(latency);
+        if latency > (self.patience / 3).max(2 * self.fastest) {
+            self.shrink();
+        } else if is_full {
+            self.size += GROWTH;
+        }
+    }
+}
+
+impl State {
+    fn has_room(&self) -> bool {
+        self.limit.as_ref().is_none_or(|limit| (self.in_flight as f64) < limit.size)
+    }
+
+    fn longest_wait(&self) -> Duration {
+        self.queue.first_key_value().map_or(Duration::ZERO, |(_, (since, _))| since.elapsed())
+    }
+
+    /// Gives the free places to queued requests.
+    fn admit(&mut self) {
+        while self.has_room() {
+            let is_starving = self.limit.as_ref().is_none_or(|limit| self.longest_wait() > 2 * limit.patience);
+            let next = if is_starving { self.queue.pop_first() } else { self.queue.pop_last() };
+            let Some((_, (_, wake))) = next else { return };
+            self.in_flight += 1;
+            let _ = wake.send(());
+        }
+    }
+}
+
+/// One acquire, from its arrival until its answer. Dropping it before [`Ticket::end`] means that its caller has given up.
+pub(crate) struct Ticket<'a> {
+    window: &'a Window,
+    arrived: Instant,
+    /// `None` while it is queued.
+    sent: Option<Instant>,
+    /// Its number, while it is queued or has a place.
+    place: Option<u64>,
+    /// The callers' patience at its arrival, if there was a limit.
+    patience: Option<Duration>,
+    has_ended: bool,
+}
+
+impl<'a> Ticket<'a> {
+    /// Waits until a request may be sent. Fails with [`Error::Overloaded`] if that would take much of its time limit.
+    pub(crate) async fn take(router: &'a ShardRouter, time_limit: Duration) -> Result<Ticket<'a>, LockError> {
+        let (window, arrived) = (&router.window, Instant::now());
+        let mut ticket = Ticket { window, arrived, sent: None, place: None, patience: None, has_ended: false };
+        if window.is_limited.load(Relaxed) {
+            let unsent = Unsent::new(router, arrived, || true);
+            let admitted = Box::pin(ticket.wait_for_place(time_limit)).await;
+            ticket.has_ended = admitted.is_err();
+            unsent.end(admitted.map_err(LockError::Call))?;
+        }
+        ticket.sent = Some(if ticket.place.is_some() { Instant::now() } else { arrived });
+        Ok(ticket)
+    }
+
+    async fn wait_for_place(&mut self, time_limit: Duration) -> Result<(), Error> {
+        let Some(admitted) = self.join(time_limit)? else { return Ok(()) };
+        timeout(time_limit / 2, admitted).await.map(drop).map_err(|_| Error::Overloaded)
+    }
+
+    /// Joins the queue, unless the limit has ended.
+    fn join(&mut self, time_limit: Duration) -> Result<Option<oneshot::Receiver<()>>, Error> {
+        let mut state = self.window.state.lock();
+        let is_hopeless = state.longest_wait() > time_limit / 4;
+        let Some(limit) = state.limit.as_mut().filter(|limit| self.arrived < limit.until) else {
+            state.limit = None;
+            self.window.is_limited.store(false, Relaxed);
+            state.admit();
+            return Ok(None);
+        };
+        if is_hopeless {
+            limit.until = self.arrived + LINGER;
+            return Err(Error::Overloaded);
+        }
+        self.patience = Some(limit.patience);
+        state.arrivals += 1;
+        let (number, (wake, admitted)) = (state.arrivals, oneshot::channel());
+        self.place = Some(number);
+        state.queue.insert(number, (self.arrived, wake));
+        state.admit();
+        Ok(Some(admitted))
+    }
+
+    /// Takes the time in the queue off a request's wait, and then off the timeout that follows it. A wait stays a wait.
+    pub(crate) fn time_left(&self, wait: Duration, timeout: Duration) -> (Duration, Duration) {
+        let queued = self.sent.map_or(Duration::ZERO, |sent| sent - self.arrived);
+        let shortest = wait.min(Duration::from_millis(1));
+        (wait.saturating_sub(queued).max(shortest), timeout.saturating_sub(queued.saturating_sub(wait)))
+    }
+
+    /// Runs the request (promise 2).
+    pub(crate) async fn run<F: Future>(&mut self, mut request: Pin<&mut F>) -> F::Output {
+        if let Some(patience) = self.patience {
+            if let Ok(answer) = Box::pin(timeout(patience, request.as_mut())).await {
+                return answer;
+            }
+            self.leave();
+        }
+        request.await
+    }
+
+    /// Notes the result of a request with this `wait`: how long it has waited for its grant, or its error.
+    pub(crate) fn end(mut self, wait: Duration, result: Result<Duration, &LockError>) {
+        self.has_ended = !matches!(result, Err(LockError::Call(Error::OutcomeUnknown)));
+        let waited = match result {
+            Ok(waited) => waited,
+            Err(LockError::Held(_) | LockError::WaitTimeout(_)) => wait,
+            Err(_) => return,
+        };
+        let latency = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed()).saturating_sub(waited);
+        self.window.latency_us.store(latency.as_micros() as u64, Relaxed);
+        if self.patience.is_some() {
+            let state = &mut *self.window.state.lock();
+            if let Some(limit) = &mut state.limit {
+                limit.note_answer(latency, !state.queue.is_empty());
+            }
+        }
+    }
+
+    fn give_up(&self) {
+        let patience = self.arrived.elapsed();
+        let is_slow = 2 * Duration::from_micros(self.window.latency_us.load(Relaxed)) >= patience;
+        // Promise 1.
+        if !PATIENCE.contains(&patience) || self.sent.is_some() && !is_slow {
+            return;
+        }
+        let (mut state, until) = (self.window.state.lock(), Instant::now() + LINGER);
+        let limit = state.limit.get_or_insert(Limit { size: FIRST_SIZE, patience, fastest: patience, until });
+        (limit.patience, limit.until) = (patience, until);
+        if self.sent.is_some() && self.patience.is_some() {
+            limit.shrink();
+        }
+        self.window.is_limited.store(true, Relaxed);
+    }
+
+    fn leave(&mut self) {
+        let Some(number) = self.place.take() else { return };
+        let mut state = self.window.state.lock();
+        if state.queue.remove(&number).is_none() {
+            state.in_flight -= 1;
+            state.admit();
+        }
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.give_up();
+        }
+        self.leave();
+    }
+}

@@ -1,0 +1,85 @@
+//! Tests of a service with deadlines that asks for more locks than the cluster can grant.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+use wardlock_protocol::*;
+use wardlock_wire::{Op, Response};
+
+use super::fake::{Fake, Reply, grant, healthy, map, outcome};
+use crate::{Client, Error, LockError};
+
+const MS: Duration = Duration::from_millis(1);
+const DEADLINE: Duration = Duration::from_millis(250);
+/// The cluster's best rate, in locks a second.
+const RATE: usize = 1_000;
+
+/// A cluster that grants one lock in each millisecond, in the order of their arrival, and never a lock named `busy…`.
+fn cluster() -> Arc<Fake> {
+    let free_at = Mutex::new(Instant::now());
+    Fake::new(map(1, 1), move |_, _, op| match op {
+        Op::Write(Command::Acquire(acquire)) if acquire.key.name.as_str().starts_with("busy") => Reply::Never,
+        Op::Write(Command::Acquire(acquire)) => {
+            let mut free_at = free_at.lock().expect("no panic");
+            *free_at = Instant::now().max(*free_at) + MS;
+            let granted = Response::Outcome(Outcome::Granted(grant(acquire, 1, Millis(0))));
+            Reply::After(*free_at - Instant::now() + 5 * MS, Ok(granted))
+        }
+        Op::Write(Command::Withdraw { .. }) => outcome(Outcome::Cancelled),
+        _ => healthy(op),
+    })
+}
+
+/// Starts two tasks in each millisecond for four seconds, and returns the results of those that began in the last two.
+async fn twice_the_rate<F: Future<Output: Send> + Send + 'static>(order: impl Fn(String) -> F) -> Vec<F::Output> {
+    let (mut tasks, mut ticks) = (Vec::new(), tokio::time::interval(MS));
+    for number in (0..8 * RATE).step_by(2) {
+        ticks.tick().await;
+        tasks.extend([number, number + 1].map(|number| tokio::spawn(order(number.to_string()))));
+    }
+    join_all(tasks).await.into_iter().skip(4 * RATE).map(|result| result.expect("no panic")).collect()
+}
+
+async fn is_in_time(client: Client, name: String) -> bool {
+    matches!(timeout(DEADLINE, client.lock(&name).wait(DEADLINE / 2).run(async |_| ())).await, Ok(Ok(())))
+}
+
+#[tokio::test(start_paused = true)]
+async fn most_of_the_best_rate_succeeds_in_time_and_a_patient_caller_is_served() {
+    let client = cluster().client().await;
+    let patient = async {
+        sleep(2_000 * MS).await;
+        timeout(1_000 * MS, client.lock("patient").wait(60_000 * MS).acquire()).await
+    };
+    let (results, patient) = tokio::join!(twice_the_rate(|name| is_in_time(client.clone(), name)), patient);
+    let in_time = results.into_iter().filter(|is_in_time| *is_in_time).count();
+    assert!(in_time >= 2 * RATE * 9 / 10, "{in_time}");
+    assert!(matches!(patient, Ok(Ok(_))), "{patient:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_cannot_meet_its_time_limit_is_refused_before_it_is_sent() {
+    let client = cluster().client().await;
+    let results = twice_the_rate(|name| {
+        let client = client.clone();
+        async move { client.lock(&name).timeout(DEADLINE).run(async |_| ()).await }
+    });
+    let results = results.await;
+    let count = |expected: Result<(), LockError>| results.iter().filter(|result| **result == expected).count();
+    let (granted, refused) = (count(Ok(())), count(Err(Error::Overloaded.into())));
+    assert!(granted >= 2 * RATE * 9 / 10 && granted + refused >= results.len() * 98 / 100, "{granted} and {refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_give_up_on_busy_locks_hold_up_nobody() {
+    let fake = cluster();
+    let client = fake.client().await;
+    assert!(is_in_time(client.clone(), "free".to_owned()).await);
+    twice_the_rate(|name| is_in_time(client.clone(), format!("busy{name}"))).await;
+    let sent = fake.writes().into_iter().filter(|it| matches!(it, Command::Acquire(it) if it.wait > Millis(0)));
+    assert!(sent.count() > 8 * RATE);
+}
