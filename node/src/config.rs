@@ -64,7 +64,7 @@ pub fn check_environment<'a>(
     names: impl IntoIterator<Item = &'a str>,
     known: &std::collections::BTreeSet<String>,
 ) -> Result<(), Error> {
-    const OTHERS: [&str; 10] = [
+    const OTHERS: [&str; 11] = [
         "WARDLOCK_BINARY",
         "WARDLOCK_SERVER",
         "WARDLOCK_CERTS",
@@ -75,6 +75,7 @@ pub fn check_environment<'a>(
         "WARDLOCK_TOKENS",
         "WARDLOCK_SESSION",
         "WARDLOCK_EXPIRES_AT",
+        "WARDLOCK_HELD",
     ];
     for name in names {
         // For a service with the name `wardlock`, Kubernetes sets WARDLOCK_SERVICE_HOST, WARDLOCK_PORT,

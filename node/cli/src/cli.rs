@@ -25,6 +25,7 @@ mod connect;
 mod console;
 mod doctor;
 mod elect;
+mod environment;
 mod events;
 mod help;
 mod history;
@@ -36,6 +37,7 @@ mod local_node;
 mod lock;
 mod log_format;
 mod man;
+mod nested;
 mod node;
 mod old_holders;
 mod redis;
@@ -131,7 +133,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Result<ExitCode, Failure> {
-    let mut root = help::grouped(Cli::command());
+    let mut root = help::grouped(environment::trim_variables(Cli::command()));
     let words = command_line::normalize(std::env::args_os().collect(), &root);
     log::set_format(log_format::requested(&words).unwrap_or_default());
     let parsed = root.try_get_matches_from_mut(&words);

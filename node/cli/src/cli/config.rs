@@ -253,10 +253,12 @@ async fn set(set: Set, server: &Server) -> Result<ExitCode, Failure> {
     let client = server.connect().await?;
     let content_type = match set.content_type {
         Some(given) => given,
-        None => match path(&client, &set.path).get().await.map_err(Failure::error)? {
-            Some(found) => found.content_type,
-            None => guess(&value).to_owned(),
-        },
+        None => {
+            // Unlike a read of the path, this does not fetch the old value.
+            let versions = path(&client, &set.path).versions().await.map_err(Failure::error)?;
+            let latest = versions.into_iter().next().filter(|latest| !latest.deleted);
+            latest.map_or_else(|| guess(&value).to_owned(), |latest| latest.content_type)
+        }
     };
     warn_of_invalid_json(&set.path, &content_type, &value);
     let config = set.expect.on(path(&client, &set.path));

@@ -100,12 +100,16 @@ impl Server {
     }
 
     fn address(&self) -> &str {
-        self.server.as_deref().unwrap_or(DEFAULT_SERVER)
+        self.server.as_deref().filter(|_| self.is_given()).map_or(DEFAULT_SERVER, str::trim)
+    }
+
+    fn first_address(&self) -> Option<&str> {
+        internal::list_items(self.address()).next()
     }
 
     /// Whether the user has named the server.
     pub(super) fn is_given(&self) -> bool {
-        self.server.is_some()
+        self.server.as_deref().is_some_and(|list| internal::list_items(list).next().is_some())
     }
 
     /// Connects to the given server or the default one, and to no other.
@@ -125,7 +129,7 @@ impl Server {
 
     /// The URL of the gateway, if the server is one.
     pub(super) fn gateway(&self) -> Option<&str> {
-        self.address().split(',').next().filter(|first| first.contains("://")).map(|url| url.trim_end_matches('/'))
+        self.first_address().filter(|first| first.contains("://")).map(|url| url.trim_end_matches('/'))
     }
 
     /// Reads a path from any gateway or probes listener of the cluster, with the credentials of this command.
@@ -139,7 +143,7 @@ impl Server {
 
     /// Explains a failure to connect if the address takes TCP, which a node's QUIC port does not.
     async fn lacks_scheme(&self) -> Option<String> {
-        let address = self.address().split(',').next().filter(|first| !first.contains("://"))?;
+        let address = self.first_address().filter(|first| !first.contains("://"))?;
         let stream =
             tokio::time::timeout(Duration::from_secs(1), tokio::net::TcpStream::connect(address)).await.ok()?.ok()?;
         let scheme = if stream.peer_addr().ok()?.ip().is_loopback() { "http" } else { "https" };

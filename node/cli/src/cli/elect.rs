@@ -8,14 +8,14 @@ use std::{process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wardlock_client::{Leader as Leads, LockError, SessionState};
-use wardlock_protocol::{Command, Key, LockId, Name, Outcome, Revision, SessionId, limits};
+use wardlock_protocol::{Command, Key, LockId, Mode, Name, Outcome, Revision, SessionId, limits};
 
 use self::candidacy::Candidacy;
 use super::{
     args,
     breaking::BreakArgs,
     connect::{Server, TIMEOUT},
-    history, hold, refusals, remote, view,
+    history, hold, nested, refusals, remote, view,
 };
 use crate::common::{
     failure::{Code, Failure},
@@ -207,7 +207,11 @@ async fn campaign(args: Campaign, server: &Server) -> Result<ExitCode, Failure> 
     let campaign = hold::requeue(candidacy.wait.length(), |wait| election.clone().campaign(wait), |error| error);
     let subject = refusals::subject(&key);
     let not_elected = |error| refusals::not_acquired(&subject, error);
-    let campaign = async { hold::queue(&client, std::slice::from_ref(&key), campaign).await.map_err(not_elected) };
+    let campaign = async {
+        let keys = std::slice::from_ref(&key);
+        nested::check(&client, keys, Mode::Exclusive, candidacy.wait.length()).await?;
+        hold::queue(&client, keys, campaign).await.map_err(not_elected)
+    };
     let leadership = hold::acquire(&session, &mut signals, campaign).await?;
     let (format, leader) = (server.output, Leads::from_grant(leadership.grant(), Revision::default()));
     let reason = || session.refusal().map(|refusal| format!(": {refusal}")).unwrap_or_default();

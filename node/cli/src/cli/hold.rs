@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use wardlock_client::{Client, Error, Guard, LockError, Session, WatchError, internal::session_for};
+use wardlock_client::{Client, Error, Guard, LockError, OpenError, Session, WatchError, internal::session_for};
 use wardlock_protocol::*;
 use wardlock_wire::KeptAlive;
 
@@ -22,8 +22,8 @@ use crate::common::{
     stderr,
 };
 
-/// How long a command may take to close its session.
-const LEAVING: Duration = Duration::from_secs(2);
+/// How long a command that has been told to stop, or that holds nothing, may take to close its session.
+pub(super) const LEAVING: Duration = Duration::from_secs(2);
 /// How long a further signal has no effect on a cleanup. `timeout` and a closing terminal send theirs twice.
 const DUPLICATE_SIGNAL: Duration = Duration::from_millis(500);
 
@@ -60,7 +60,13 @@ pub(super) async fn open(
     for (key, value) in connect::metadata(reason)? {
         opening = opening.metadata(key, value);
     }
-    opening.open().await.map_err(Failure::error)
+    opening.open().await.map_err(|error| match error {
+        // The session may exist, but it holds nothing.
+        OpenError::Call(Error::OutcomeUnknown) => {
+            Failure::error("cannot open a session: the cluster did not answer in time")
+        }
+        other => Failure::error(other),
+    })
 }
 
 /// Runs `acquire`, which acquires something for this session. If it fails or a signal comes, the session is closed.

@@ -3,14 +3,14 @@
 //! The socket has all rights. So only commands that change nothing use it unasked, and the others need `--server unix:DIR`.
 
 use std::{
-    env, io,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use serde_json::{Map, Value};
 use tokio::time::timeout;
-use wardlock_client::{Client, raw::Dialer};
+use wardlock_client::{Client, internal::variable, raw::Dialer};
 use wardlock_node::admin_socket::AdminSocket;
 
 use super::{connect::TIMEOUT, text_file};
@@ -24,11 +24,11 @@ pub(super) const FILE_BYTES: usize = 1 << 20;
 /// The data directory of the node that the environment names, or else of the installed one.
 pub(super) fn data_dir() -> Option<PathBuf> {
     let configured = || {
-        let file = env::var_os("WARDLOCK_CONFIG").map_or_else(|| DEFAULT_CONFIG.into(), PathBuf::from);
+        let file = variable("WARDLOCK_CONFIG").map_or_else(|| DEFAULT_CONFIG.into(), PathBuf::from);
         Some(PathBuf::from(read_config(&file).ok()?.get("data_dir")?.as_str()?))
     };
     // The package also installs a configuration file on hosts that never run a node.
-    env::var_os("WARDLOCK_DATA_DIR").map(PathBuf::from).or_else(configured).filter(|dir| dir.is_dir())
+    variable("WARDLOCK_DATA_DIR").map(PathBuf::from).or_else(configured).filter(|dir| dir.is_dir())
 }
 
 /// Reads a configuration file without checking its keys, because the node may be of another release.

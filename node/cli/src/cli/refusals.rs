@@ -1,6 +1,6 @@
 //! Turns outcomes other than the requested one into messages and exit statuses.
 
-use wardlock_client::{LockError, SetError};
+use wardlock_client::{Error, LockError, SetError};
 use wardlock_protocol::*;
 use wardlock_router::api::documents;
 
@@ -79,8 +79,11 @@ pub(super) fn not_acquired(subject: &str, error: LockError) -> Failure {
         LockError::Mismatch(mode) => refused(subject, Outcome::Mismatch { mode }),
         LockError::Cancelled => refused(subject, Outcome::Cancelled),
         LockError::Deadlock(cycle) => refused(subject, Outcome::Deadlock(cycle)),
-        LockError::Expired | LockError::SessionLost => {
-            Failure::new(Code::NotAcquired, format!("{subject} was not acquired: {error}"))
+        LockError::Expired => Failure::new(Code::NotAcquired, format!("{subject} was not acquired: {error}")),
+        // Scripts take 75 for a busy lock or a job that another host runs, so an outage must have another status.
+        LockError::SessionLost => Failure::error(format!("{subject} was not acquired: {error}")),
+        LockError::Call(Error::OutcomeUnknown) => {
+            Failure::error(format!("{subject} was not acquired: the cluster did not answer in time"))
         }
         other => Failure::error(other),
     }

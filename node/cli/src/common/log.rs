@@ -11,6 +11,7 @@ use std::{
 
 use tracing::Level;
 use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
+use wardlock_client::internal::variable;
 use wardlock_link::log_queue;
 use wardlock_node::config::LogFormat;
 
@@ -39,7 +40,8 @@ pub(crate) fn start_for_server() {
 
 /// Logs to stderr with this filter, unless `WARDLOCK_LOG` has another. A log that has started before stays.
 pub(crate) fn start(default: &str) {
-    let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new(default));
+    let filter = variable(FILTER_VARIABLE).and_then(|filter| EnvFilter::try_new(filter.to_str()?).ok());
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(default));
     if is_json() {
         let _ = tracing_subscriber::registry().with(json::JsonLayer).with(filter).try_init();
         return;

@@ -373,3 +373,41 @@ fn a_waiter_that_loses_its_place_queues_again() {
         assert_eq!(end(waiter), (Some(0), "ran\n".to_owned()));
     }
 }
+
+#[test]
+fn a_command_that_would_wait_for_the_lock_around_it_fails_at_once() {
+    let (_place, dev) = (place(), Dev::anywhere(&["--nodes", "1", "--shards", "1"]));
+    let nested = |words: &str| {
+        let words = words.split(' ').map(|word| if word == "wardlock" { env!("CARGO_BIN_EXE_wardlock") } else { word });
+        run(&dev, &words.collect::<Vec<_>>())
+    };
+    for words in [
+        "run a -- wardlock lock run b -- wardlock lock run -w 20 a -- true",
+        "run a --also b -- wardlock lock acquire -w 20 b",
+        "run c -- wardlock elect run a -- wardlock elect run -w 20 a -- true",
+    ] {
+        let (code, said) = nested(words);
+        assert!(code == Some(1) && said.contains("would never be granted"), "{words}: {code:?} {said}");
+    }
+    assert_eq!(nested("run a -- wardlock lock run -n a -- true").0, Some(75));
+    assert_eq!(nested("run --shared a -- wardlock lock run --shared a -- true").0, Some(0));
+
+    let (_, outdated) = nested("run a -- printenv WARDLOCK_HELD");
+    assert!(lock(&dev, &["run", "a", "--", "true"]).env("WARDLOCK_HELD", outdated).status().unwrap().success());
+}
+
+#[test]
+fn an_outage_is_no_busy_lock_and_does_not_hold_up_a_command_that_was_stopped() {
+    let (_place, dev) = (place(), Dev::anywhere(&["--nodes", "1", "--shards", "1", "--processes"]));
+    let dir = tempfile::tempdir().unwrap();
+    let (holder, _) = begin(&dev, dir.path(), &[], "a", ON_AND_ON);
+    let waiter = lock(&dev, &["run", "--ttl", "3", "a", "--", "true"]).stdout(Stdio::piped()).spawn().unwrap();
+    dev.until("/locks/a", TIMEOUT, |answer| answer.json()["queueLength"] == 1);
+    dev.signal(1, Signal::STOP);
+    let stopped = Instant::now();
+    send(holder.id(), Signal::TERM);
+    assert_eq!(end(holder).0, Some(143));
+    assert!(stopped.elapsed() < Duration::from_secs(9), "{:?}", stopped.elapsed());
+    assert_eq!(end(waiter).0, Some(1));
+    dev.signal(1, Signal::CONT);
+}

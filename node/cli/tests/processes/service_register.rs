@@ -75,7 +75,7 @@ fn until(dev: &Dev, field: &str, value: impl Into<Value>) -> Value {
 fn an_instance_is_healthy_only_while_its_port_is_open_and_its_command_runs() {
     let (_place, dev, port) = (place(), cluster(), free_port());
     let listen = || TcpListener::bind(("127.0.0.1", port)).unwrap();
-    let server = Server::start(&dev, port, "--health warning --listen-timeout 600", "");
+    let server = Server::start(&dev, port, "--health warning", "");
     assert_eq!(dev.get(INSTANCE).text("health"), "critical");
     let listener = listen();
     until(&dev, "health", "warning");

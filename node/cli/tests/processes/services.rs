@@ -43,7 +43,7 @@ impl Registered {
     fn start(dev: &Dev, service: &str, id: &str, ttl: &str, more: &[&str]) -> Registered {
         let mut command = Command::new(env!("CARGO_BIN_EXE_wardlock"));
         command.args(["service", "--server", &dev.server(), "register", service, "--id", id]);
-        command.args(["--address", "127.0.0.1", "--port", "80", "--ttl", ttl]).args(more);
+        command.args(["--address", "127.0.0.1", "--port", "80", "--listen-timeout", "0", "--ttl", ttl]).args(more);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();

@@ -5,14 +5,14 @@ use std::{ffi::OsString, future, process::ExitCode, time::Duration};
 use clap::Args;
 use futures_util::FutureExt;
 use wardlock_client::{Client, LockError};
-use wardlock_protocol::{Key, Name};
+use wardlock_protocol::{Key, Mode, Name};
 
 use super::candidacy::Candidacy;
 use crate::{
     cli::{
         args,
         connect::Server,
-        hold, refusals,
+        hold, nested, refusals,
         supervise::guarded_command::{self, GuardedCommand},
     },
     common::{
@@ -80,6 +80,8 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
     let candidate = args.candidacy.id()?;
     let mut signals = Signals::to_forward()?;
     let client = signals.interrupt(server.connect()).await?;
+    let keys = [Key::election(args.name.clone())];
+    signals.interrupt(nested::check(&client, &keys, Mode::Exclusive, args.candidacy.wait.length())).await?;
     let mut again = false;
     loop {
         match campaign(&args, &candidate, &client, &mut signals, again).await {
@@ -112,8 +114,8 @@ async fn campaign(
     let election = session.election(args.name.as_str()).candidate(candidate).priority(args.candidacy.priority);
     let campaign = hold::requeue(args.candidacy.wait.length(), |wait| election.clone().campaign(wait), |error| error);
     let not_elected = |e| match e {
-        // The cluster was unreachable: an error, after which the caller retries.
-        LockError::SessionLost | LockError::Expired if again => Failure::error(e),
+        // After an error, the caller retries.
+        LockError::Expired if again => Failure::error(e),
         e => refusals::not_acquired(&refusals::subject(&key), e),
     };
     let campaign = async { hold::queue(client, std::slice::from_ref(&key), campaign).await.map_err(not_elected) };
@@ -124,7 +126,8 @@ async fn campaign(
     };
     let guarded = GuardedCommand { key, called: "leadership", ttl, grace: args.grace };
     let done = guarded.run(&args.command, &[&leadership], challenged, signals).await;
-    let released = guarded_command::release(session, leadership.resign(), guarded.called, signals).await;
+    let was_stopped = done.as_ref().is_ok_and(|done| done.stopped);
+    let released = guarded_command::release(session, leadership.resign(), guarded.called, was_stopped, signals).await;
     let done = match done {
         Ok(done) => done,
         // The command itself cannot run: another term would not help.

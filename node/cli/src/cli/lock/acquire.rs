@@ -18,7 +18,7 @@ use crate::{
     cli::{
         args::{self, LockModeArgs, MoreLocksArgs, Wait},
         connect::{self, Server, TIMEOUT},
-        hold,
+        hold, nested,
         refusals::{self, refused},
         remote::millis,
         view,
@@ -96,12 +96,16 @@ pub(super) async fn run(args: AcquireArgs, server: &Server) -> Result<ExitCode, 
     let metadata = connect::metadata(args.reason.as_deref())?;
     let ttl = args.ttl.map_or_else(|| lease::ttl_for(args.lease.filter(|_| args.session.is_none())), Ok)?;
     let client = &server.connect().await?;
+    let mut keys: Vec<Key> = names.unwrap_or_else(|| vec![args.name.clone()]).into_iter().map(Key::lock).collect();
+    keys.sort();
+    // The given session may be the enclosing command's, whose locks are not in its own way.
+    if args.session.is_none() {
+        nested::check(client, &keys, args.mode.mode(), args.wait.length()).await?;
+    }
     let mut signals = Signals::to_clean_up()?;
     let new_session = || session_id_for(&client.raw().shard_map(), &args.name, || client.raw().new_session_id());
     let session = args.session.unwrap_or_else(new_session);
     let opened = args.session.is_none().then_some(session);
-    let mut keys: Vec<Key> = names.unwrap_or_else(|| vec![args.name.clone()]).into_iter().map(Key::lock).collect();
-    keys.sort();
     let request = Request::new(client, &args, session, &keys, metadata.clone());
     let acquire = async {
         let acquiring = hold::queue(client, &keys, request.send(client));

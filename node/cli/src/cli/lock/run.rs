@@ -13,7 +13,7 @@ use crate::{
     cli::{
         args::{self, LockModeArgs, MoreLocksArgs, Wait},
         connect::Server,
-        hold, job, refusals, remote,
+        hold, job, nested, refusals, remote,
         supervise::{
             guarded_command::{self, CommandResult, GuardedCommand},
             supervisor::Supervisor,
@@ -33,7 +33,8 @@ const TIMED_OUT: u8 = 124;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The command's environment has WARDLOCK_NAME, WARDLOCK_TOKEN (the fencing token), WARDLOCK_SESSION and \
-WARDLOCK_EXPIRES_AT. With --also, WARDLOCK_TOKENS is a JSON object with the fencing token of each lock.
+WARDLOCK_EXPIRES_AT. With --also, WARDLOCK_TOKENS is a JSON object with the fencing token of each lock. \
+WARDLOCK_HELD lets a nested wardlock command fail at once if it would wait for these locks.
 
 The command runs in its own process group. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are forwarded to the \
 group, unless they were ignored at startup (as under nohup). Ctrl-Z has no effect, because a suspended holder would \
@@ -43,7 +44,7 @@ If the lock is about to be lost, or wardlock is killed, the command and all its 
 after a fifth of the TTL (at most 5s). Processes that the command leaves behind are stopped the same way before the \
 lock is released. On macOS this covers only the command's process group.
 
-Exit status: that of the command (128 + N if signal N killed it), 75 lock not acquired or job skipped, 76 lock lost, \
+Exit status: that of the command (128 + N if signal N killed it), 75 lock busy or job skipped, 76 lock lost, \
 124 time limit reached, 126 command not executable, 127 command not found.
 
 A paused or partitioned machine can outlive its lock: have the resource check WARDLOCK_TOKEN.
@@ -116,6 +117,11 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
             let lock = args.mode.on(session.lock(name));
             let keys = [key];
             let start = hold::queue(&client, &keys, start(&args, lock));
+            let start = async {
+                let wait = if args.at_least.is_some() { Duration::ZERO } else { args.wait.length() };
+                nested::check(&client, &keys, args.mode.mode(), wait).await?;
+                start.await
+            };
             let Some((guard, mut run)) = hold::acquire(&session, &mut signals, start).await? else {
                 hold::leave(session, &mut signals).await;
                 return Ok(ExitCode::SUCCESS);
@@ -128,7 +134,8 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
                 }
                 guard.release().await
             };
-            let released = guarded_command::release(session, release, guarded.called, &mut signals).await;
+            let released =
+                guarded_command::release(session, release, guarded.called, was_stopped(&done), &mut signals).await;
             (done, released)
         }
         Some(names) => {
@@ -138,14 +145,19 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
             let acquire =
                 hold::requeue(args.wait.length(), |wait| locks.clone().wait(wait).acquire(), |error| &error.why);
             let not_acquired = |error| refusals::set_not_acquired(&keys, error);
-            let acquire = async { hold::queue(&client, &keys, acquire).await.map_err(not_acquired) };
+            let acquire = async {
+                nested::check(&client, &keys, args.mode.mode(), args.wait.length()).await?;
+                hold::queue(&client, &keys, acquire).await.map_err(not_acquired)
+            };
             let guards = hold::acquire(&session, &mut signals, acquire).await?;
             // The first guard names the lock and its token for the command.
             let mut held: Vec<&Guard> = guards.iter().collect();
             held.sort_by_key(|guard| guard.name() != name);
             let done = guarded.run_at_most(&args.command, &held, args.at_most, &mut signals).await;
             let release = async { guards.release().await.map_err(|e| e.why) };
-            (done, guarded_command::release(session, release, guarded.called, &mut signals).await)
+            let released =
+                guarded_command::release(session, release, guarded.called, was_stopped(&done), &mut signals).await;
+            (done, released)
         }
     };
     let done = done?;
@@ -154,6 +166,10 @@ pub(super) async fn run(args: Run, server: &Server) -> Result<ExitCode, Failure>
         true if done.handed_over => TIMED_OUT,
         true => done.code,
     }))
+}
+
+fn was_stopped(done: &Result<CommandResult, Failure>) -> bool {
+    done.as_ref().is_ok_and(|done| done.stopped || done.handed_over)
 }
 
 /// Acquires the lock, and starts a run if the command is a scheduled job. Returns `None` for a quiet skip.

@@ -1,7 +1,7 @@
 //! Decides whether an instance can serve: its port is open, and its command is not suspended.
 //!
 //! The port counts only if the address belongs to this machine. Even then it may never open here, as when the kernel
-//! forwards it to a container. So the wait for its first opening has a timeout.
+//! forwards it to a container. So the user can limit the wait for its first opening.
 
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,8 @@ use crate::common::output;
 /// The time between two checks while the port has yet to open, and afterwards.
 const STARTING_INTERVAL: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The time after which a port that has yet to open is reported.
+const SLOW_START: Duration = Duration::from_secs(30);
 
 pub(super) struct Readiness {
     port: Option<LocalPort>,
@@ -35,6 +37,8 @@ struct State {
 enum Phase {
     /// It has yet to open.
     Starting,
+    /// It has yet to open, after a long time.
+    Late,
     /// It has not opened in time, or cannot be seen from here.
     Unseen,
     Open,
@@ -43,10 +47,11 @@ enum Phase {
 }
 
 impl Phase {
-    fn next(self, is_open: bool, is_overdue: bool) -> Phase {
+    fn next(self, is_open: bool, waited: Duration, listen_timeout: Duration) -> Phase {
         match self {
             _ if is_open => Phase::Open,
-            Phase::Starting if is_overdue => Phase::Unseen,
+            Phase::Starting | Phase::Late if waited >= listen_timeout => Phase::Unseen,
+            Phase::Starting if waited >= SLOW_START => Phase::Late,
             Phase::Open => Phase::Closed,
             other => other,
         }
@@ -74,11 +79,16 @@ impl Readiness {
     pub(super) fn check(&self) -> bool {
         let mut state = self.state.lock();
         if let Some(port) = &self.port {
-            let is_overdue = state.began.get_or_insert_with(Instant::now).elapsed() >= self.listen_timeout;
-            let phase = state.phase.next(port.is_open(), is_overdue);
+            let waited = state.began.get_or_insert_with(Instant::now).elapsed();
+            let phase = state.phase.next(port.is_open(), waited, self.listen_timeout);
             let number = port.number;
             match (std::mem::replace(&mut state.phase, phase), phase) {
-                (Phase::Starting, Phase::Unseen) => say(&format!(
+                (Phase::Starting, Phase::Late) => say(&format!(
+                    "port {number} is not open after {} s, so the instance stays critical; if the port is forwarded to a \
+                     container, add --listen-timeout 0",
+                    SLOW_START.as_secs()
+                )),
+                (Phase::Starting | Phase::Late, Phase::Unseen) => say(&format!(
                     "port {number} is not open after {}, so the instance counts as ready without it (--listen-timeout)",
                     humantime::format_duration(self.listen_timeout)
                 )),
@@ -103,4 +113,18 @@ fn is_suspended(pid: i32) -> bool {
 
 fn say(line: &str) {
     output::complain(&format!("wardlock: {line}\n"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_timeout_ends_the_wait_for_a_closed_port() {
+        let day = 2_880 * SLOW_START;
+        assert_eq!(Phase::Starting.next(false, SLOW_START, Duration::MAX), Phase::Late);
+        assert_eq!(Phase::Late.next(false, day, Duration::MAX), Phase::Late);
+        assert_eq!(Phase::Late.next(true, day, Duration::MAX), Phase::Open);
+        assert_eq!(Phase::Late.next(false, day, day), Phase::Unseen);
+    }
 }

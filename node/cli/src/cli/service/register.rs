@@ -35,8 +35,6 @@ use crate::{
 
 /// The pause before a refused instance is registered again.
 const AGAIN: Duration = Duration::from_secs(1);
-/// The default of `--listen-timeout` with a command.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The signals that tell a server to stop. Many servers go on after HUP, and a JVM also after QUIT.
 const STOPPING: [Signal; 2] = [Signal::INT, Signal::TERM];
 /// The maximum time for which such a signal waits for the removal of the instance.
@@ -99,8 +97,8 @@ pub(super) struct Register {
     #[arg(long, value_name = "DURATION", default_value = "10", value_parser = args::ttl, allow_negative_numbers = true)]
     ttl: Duration,
 
-    /// How long to wait for the port to open. After that the instance counts as ready without it. [default: 30 seconds with
-    /// a command, otherwise 0]
+    /// How long to wait for the port to open. After that the instance counts as ready without it. Give 0 for a port that
+    /// the kernel forwards to a container. [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = args::seconds, allow_negative_numbers = true)]
     listen_timeout: Option<Duration>,
 
@@ -182,8 +180,7 @@ impl Instance {
             return Err(Failure::usage(format!("--meta may have at most {entries} entries and {bytes} bytes")));
         }
         let spec = InstanceSpec { address: args.address.clone(), port: args.port, tags, weight: args.weight, metadata };
-        let listen_timeout = args.listen_timeout.or((!args.command.is_empty()).then_some(LISTEN_TIMEOUT));
-        let readiness = Readiness::new(&spec.address, spec.port, listen_timeout.unwrap_or_default());
+        let readiness = Readiness::new(&spec.address, spec.port, args.listen_timeout.unwrap_or(Duration::MAX));
         Ok(Instance { service: args.name.clone(), id, spec, health: args.health.into(), ttl: args.ttl, readiness })
     }
 

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group
 use super::{
     guardian::{GUARDIAN, KILL_INTERVAL, own_binary},
     notice::say,
-    process_tree::{Process, adopt_orphans, descendants},
+    process_tree::{Process, adopt_orphans, descendants, has_children},
     protocol::{Channel, Report, Request, Start},
     supervisor::Order,
 };
@@ -55,7 +55,7 @@ impl Running {
         environment: &[(&str, String)],
         called: &'static str,
     ) -> Result<Running, Failure> {
-        let (terminal, inherited) = (Terminal::ours(), descendants(&[]));
+        let (terminal, inherited) = (Terminal::ours(), if has_children() { descendants(&[]) } else { Vec::new() });
         // If a sandbox refuses this, the command's process group is still supervised, as it is on macOS.
         let _ = adopt_orphans();
         let spawn = || {

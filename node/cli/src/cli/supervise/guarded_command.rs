@@ -18,7 +18,7 @@ use super::{
     protocol::{Request, Start},
 };
 use crate::{
-    cli::{hold, remote, view},
+    cli::{hold, nested, remote, view},
     common::{
         failure::Failure,
         output,
@@ -107,6 +107,7 @@ impl GuardedCommand {
             ("WARDLOCK_TOKEN", guard.fencing_token().to_string()),
             ("WARDLOCK_SESSION", guard.session().id().to_string()),
             ("WARDLOCK_EXPIRES_AT", expires_at(guards)),
+            nested::variable(guards)?,
         ];
         if guards.len() > 1 {
             let token = |guard: &&Guard| (guard.name().to_owned(), guard.fencing_token().0.into());
@@ -172,11 +173,12 @@ pub(crate) struct ReleaseResult {
 }
 
 /// Releases the lock and closes the session, until both are done or a signal comes. In the latter case the TTL ends
-/// them.
+/// them. If the command `was_stopped` by a signal or its time limit, a stalled cluster delays its exit only briefly.
 pub(crate) async fn release(
     session: Session,
     release: impl Future<Output = Result<(), LockError>>,
     called: &str,
+    was_stopped: bool,
     signals: &mut Signals,
 ) -> ReleaseResult {
     let (mut held, mut refusal) = (true, session.refusal());
@@ -195,6 +197,10 @@ pub(crate) async fn release(
     };
     let interrupted = tokio::select! {
         () = releasing => false,
+        () = tokio::time::sleep(hold::LEAVING), if was_stopped => {
+            drop(say(format!("the cluster does not answer, so the {called} may stay held until its session expires")));
+            false
+        }
         _ = signals.next() => true,
     };
     ReleaseResult { held, interrupted }

@@ -6,7 +6,10 @@
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use procfs_core::{FromRead, process::Stat};
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::{
+    io::Errno,
+    process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid},
+};
 use wardlock_process::os;
 
 /// A process, as `/proc/PID/stat` shows it.
@@ -37,6 +40,12 @@ impl Process {
 /// If the system refuses it, as a sandbox such as gVisor may.
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     os::system().adopt_orphans().map(drop)
+}
+
+/// Whether this process has children. It takes one system call, while [`descendants`] reads every process of the machine.
+pub(crate) fn has_children() -> bool {
+    let without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(waitid(WaitId::All, without_reaping), Err(Errno::CHILD))
 }
 
 /// Returns the descendants of this process, parents first, without the `spared` ones and theirs.
