@@ -666,6 +666,28 @@ tests:
               runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockscheduledjobfails
       - {eval_time: 9m, alertname: WardlockScheduledJobFails, exp_alerts: []}
 
+  - name: one job overruns a tick briefly, and another hangs through a change of the leader until it is stopped
+    interval: 15s
+    input_series:
+      - *up
+      - series: 'wardlock_job_overrun_seconds{job="wardlock", cluster="c", instance="n1", name="cron/slow"}'
+        values: 0x3 60+15x4 0x40
+      - series: 'wardlock_job_overrun_seconds{job="wardlock", cluster="c", instance="n1", name="cron/report"}'
+        values: 0x3 60+15x4 stale
+      - series: 'wardlock_job_overrun_seconds{job="wardlock", cluster="c", instance="n2", name="cron/report"}'
+        values: _x10 150+15x10 0x20
+    promql_expr_test:
+      - {eval_time: 2m30s, expr: *fired, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: WardlockScheduledJobHangs
+        exp_alerts:
+          - exp_labels: {cluster: c, name: cron/report, severity: warn}
+            exp_annotations:
+              summary: 'The job "cron/report" of c has run for 4m 0s, and blocks its next runs'
+              runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockscheduledjobhangs
+      - {eval_time: 7m, alertname: WardlockScheduledJobHangs, exp_alerts: []}
+
   - name: one client sends 90 % of the acquires
     interval: 15s
     input_series:

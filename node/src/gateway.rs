@@ -65,7 +65,7 @@ pub struct Options {
     /// The time for which [`Fronts::announce_stop`] waits. By default 7 s if something polls the gateway's readiness,
     /// and otherwise none.
     pub shutdown_delay: Option<Duration>,
-    /// The age by which a client is asked to connect again; zero means never. By default 10 minutes.
+    /// The age by which the client of a socket is asked to move; zero means never. By default 10 minutes.
     pub max_connection_age: Option<Duration>,
 }
 

@@ -11,7 +11,9 @@
 //! term is applied, and dropped when the leadership ends.
 
 mod backlog;
+mod blocked_jobs;
 mod breaks;
+mod commit_times;
 mod fair_queue;
 pub(crate) mod freshness;
 mod heat;

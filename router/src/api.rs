@@ -249,12 +249,17 @@ impl<B: Backend> Api<B> {
         &self.shared.turnover
     }
 
-    /// Answers a health check. `Err` has the reason why clients should use another gateway.
-    pub(crate) fn check_health(&self) -> Result<(), String> {
+    /// `Err` has the reason why clients should use another gateway.
+    fn health(&self) -> Result<(), String> {
         if self.turnover().is_leaving() || self.stopping().is_cancelled() {
             return Err("the process is stopping".to_owned());
         }
-        (self.info().ready)().inspect(|()| self.turnover().note_passed_check())
+        (self.info().ready)()
+    }
+
+    /// Answers the health check of a load balancer.
+    pub(crate) fn check_health(&self) -> Result<(), String> {
+        self.health().inspect(|()| self.turnover().note_passed_check())
     }
 
     /// The token that ends all event streams at shutdown.

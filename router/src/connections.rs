@@ -100,6 +100,11 @@ impl Connections {
         Some((self.open()?, permit))
     }
 
+    /// The share of the regular slots that the open sockets would fill.
+    pub(crate) fn load(&self) -> f64 {
+        self.used(&self.sockets.lock())
+    }
+
     fn used(&self, sockets: &Sockets) -> f64 {
         (sockets.open as f64 / self.regular.max() as f64).min(1.0)
     }

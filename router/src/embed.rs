@@ -44,7 +44,7 @@ impl Fronts {
     /// Serves a WebSocket whose handshake is complete.
     pub fn socket(&self, stream: DuplexStream) -> BoxFuture<'_, ()> {
         let caller = Caller::new(&self.api, Credential::of(Proof::Local));
-        socket::serve(stream, Bytes::new(), caller, false, &self.budget).boxed()
+        socket::serve(stream, Bytes::new(), caller, Default::default(), &self.budget).boxed()
     }
 
     /// Serves a Redis connection until it ends or fails.

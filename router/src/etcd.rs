@@ -42,6 +42,7 @@ use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
+    sync::Semaphore,
     task::JoinSet,
     time::timeout,
 };
@@ -62,6 +63,8 @@ use crate::{
 };
 
 const REFUSALS: &str = "wardlock_etcd_refusals_total";
+/// Maximum number of calls in flight on all connections that have not authenticated.
+const UNAUTHENTICATED_CALLS: usize = 16_384;
 
 /// An etcd endpoint. It shares the limits of connections and watches with the HTTP listener of the same [`Api`].
 pub struct Server<B> {
@@ -70,6 +73,8 @@ pub struct Server<B> {
     slots: Arc<Connections>,
     /// Recent grants that need no further confirmation.
     confirmed: Mutex<random::Set<LockId>>,
+    /// Bounds the memory of strangers, who can have many connections.
+    unauthenticated_calls: Semaphore,
     refusals: RefusalLog,
     pub(crate) stopping: CancellationToken,
 }
@@ -79,7 +84,15 @@ impl<B: Backend> Server<B> {
     pub fn new(api: Api<B>, config: ServerConfig) -> Arc<Server<B>> {
         metrics::counter!(REFUSALS).increment(0);
         let (slots, stopping) = (api.size_for(config.connections), CancellationToken::new());
-        Arc::new(Server { api, config, slots, confirmed: Mutex::default(), refusals: RefusalLog::default(), stopping })
+        Arc::new(Server {
+            api,
+            config,
+            slots,
+            confirmed: Mutex::default(),
+            unauthenticated_calls: Semaphore::new(UNAUTHENTICATED_CALLS),
+            refusals: RefusalLog::default(),
+            stopping,
+        })
     }
 
     /// Serves until `shutdown` completes, then finishes the calls in flight. Held locks stay held.
@@ -97,7 +110,7 @@ impl<B: Backend> Server<B> {
         let connect = |tcp, from, login| Arc::clone(&self).connect(tcp, from, login);
         tokio::select! {
             () = shutdown => {}
-            () = logins::accept(listener, "etcd_logins", open_files::ETCD_LOGINS, &mut connections, connect) => {}
+            () = logins::accept(listener, "etcd_logins", open_files::ETCD_LOGINS, &self.slots, &mut connections, connect) => {}
         }
         self.stopping.cancel();
         if timeout(self.config.drain, async { while connections.join_next().await.is_some() {} }).await.is_err() {

@@ -10,7 +10,8 @@
 //! A waiter gets the lock when those before it have held it, each for the median of its mode. Behind a waiter that has
 //! the lock reserved for a set there are no estimates.
 //!
-//! There are none for locks of a hierarchy either, because grants above and below them count as well.
+//! There are none for locks of a hierarchy either, because grants above and below them count as well, or for a semaphore
+//! while it is resized.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -65,7 +66,8 @@ fn leaves(lengths: &[Millis], since: WallMs, now: WallMs) -> Option<Forecast> {
 pub fn forecast(history: &History, now: WallMs) -> LockForecast {
     let Some(object) = &history.object else { return LockForecast::default() };
     let mut modes = object.holders.iter().map(|held| held.mode).chain(object.queue.iter().map(|waiting| waiting.mode));
-    if modes.any(|mode| matches!(mode, Mode::Tree(_))) {
+    let size = modes.clone().next().and_then(Mode::permits);
+    if modes.any(|mode| matches!(mode, Mode::Tree(_)) || mode.permits() != size) {
         return LockForecast::default();
     }
     let holders = object.holders.iter().map(|held| leaves(&lengths(history, held.mode), held.acquired, now));

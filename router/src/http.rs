@@ -31,7 +31,7 @@ use wardlock_wire::access::Proof;
 pub use self::server::{serve, serve_stream};
 use self::{
     sites::Sites,
-    socket::handshake::{self, Accepted},
+    socket::handshake::{self, Accepted, Features},
     visitor::Visitor,
 };
 use crate::{
@@ -104,9 +104,8 @@ impl<B: Backend> Gateway<B> {
             match route {
                 Route::FenceAuth => return response,
                 Route::Socket => {
-                    let (credential, reconnects) =
-                        (visitor.credential(&head.headers), handshake::is_shipped_client(&head));
-                    handshake::complete(&head, Accepted::Socket { credential, reconnects }, &mut response);
+                    let (credential, features) = (visitor.credential(&head.headers), Features::of(&head));
+                    handshake::complete(&head, Accepted::Socket { credential, features }, &mut response);
                 }
                 Route::Tunnel => handshake::complete(&head, Accepted::Tunnel, &mut response),
                 _ => {}

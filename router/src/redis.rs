@@ -107,7 +107,7 @@ impl<B: Backend> Server<B> {
         let connect = |tcp, from, login| Arc::clone(&self).connect(tcp, from, login);
         tokio::select! {
             () = shutdown => {}
-            () = logins::accept(listener, "redis_logins", open_files::REDIS_LOGINS, &mut connections, connect) => {}
+            () = logins::accept(listener, "redis_logins", open_files::REDIS_LOGINS, &self.slots, &mut connections, connect) => {}
             () = self.sessions.keep_all_alive() => {}
         }
         self.stopping.cancel();

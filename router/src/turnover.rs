@@ -3,8 +3,9 @@
 //!
 //! # Guarantees
 //! 1. A gateway that has announced its stop fails every health check, and serves as before.
-//! 2. A connection is ended for its age only between two calls, or while its client can send all open calls again. So
-//!    it costs no call, lock or place in a queue. The Redis protocol has no way to do that, so its connections stay.
+//! 2. The gateway never ends a connection for its age, because the client may not get another: its name server or the
+//!    other gateways may be down or full. It only asks the clients of sockets to move, who do so once they have a new
+//!    socket. HTTP, etcd and Redis have no way to ask, so their connections stay.
 
 use std::{
     sync::{
@@ -31,7 +32,7 @@ pub struct Turnover {
 }
 
 impl Turnover {
-    /// Limits the age of new connections. By default, and with zero, they stay for ever.
+    /// Sets the age by which the clients of new sockets are asked to move. By default, and with zero, they never are.
     pub fn set_max_age(&self, age: Duration) {
         if !age.is_zero() {
             let _ = self.max_age.set(age);
@@ -59,16 +60,11 @@ impl Turnover {
         *passed = [Some(Instant::now()), passed[0]];
     }
 
-    /// Draws the time at which a new connection is too old. The range is wide, because some clients go through
+    /// Draws the time at which a client is next asked to move. The range is wide, because some clients go through
     /// their addresses in order, and only different ages break up a herd of them.
-    pub(crate) fn draw_expiry(&self) -> Option<Instant> {
+    pub(crate) fn draw_next_move(&self) -> Option<Instant> {
         let max = *self.max_age.get()?;
         Instant::now().checked_add(random::within(max / 10..=max))
-    }
-
-    /// Whether a connection with this expiry should end after its current call.
-    pub(crate) fn is_due(&self, expiry: Option<Instant>) -> bool {
-        self.is_leaving() || expiry.is_some_and(|expiry| expiry <= Instant::now())
     }
 }
 
@@ -96,9 +92,9 @@ mod tests {
     async fn ages_are_spread_widely_below_the_maximum_and_zero_means_none() {
         let turnover = Turnover::default();
         turnover.set_max_age(Duration::ZERO);
-        assert_eq!(turnover.draw_expiry(), None);
+        assert_eq!(turnover.draw_next_move(), None);
         turnover.set_max_age(Duration::from_secs(600));
-        let ages = Vec::from_iter((0..1_000).map(|_| (turnover.draw_expiry().unwrap() - Instant::now()).as_secs()));
+        let ages = Vec::from_iter((0..1_000).map(|_| (turnover.draw_next_move().unwrap() - Instant::now()).as_secs()));
         assert!((60..120).contains(ages.iter().min().unwrap()));
         assert!((540..=600).contains(ages.iter().max().unwrap()));
     }

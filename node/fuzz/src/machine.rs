@@ -241,7 +241,10 @@ fn check_object(object: &Object) {
         None => {}
         Some(Mode::Exclusive) => assert_eq!(object.holder_count, 1, "invariant 1: {object:?}"),
         Some(Mode::Shared) => assert!(modes.iter().all(|mode| *mode == Mode::Shared), "invariant 1: {object:?}"),
-        Some(Mode::Semaphore { permits }) => assert!(object.holder_count <= *permits, "invariant 1: {object:?}"),
+        Some(Mode::Semaphore { .. }) => {
+            let allows_all = |mode: &Mode| mode.permits().is_some_and(|permits| object.holder_count <= permits);
+            assert!(modes.iter().all(allows_all), "invariant 1: {object:?}");
+        }
         Some(Mode::Tree(_)) => {
             let tree =
                 |mode: &Mode| if let Mode::Tree(mode) = mode { *mode } else { panic!("invariant 1: {object:?}") };

@@ -35,7 +35,8 @@
 //!
 //! Assertions and tests cite these numbers.
 //!
-//! 1. A lock has at most one exclusive holder, and then no other holder. A semaphore has at most as many holders as permits.
+//! 1. A lock has at most one exclusive holder, and then no other holder. A semaphore has at most as many holders
+//!    as the smallest number of permits that one of them has named.
 //! 2. Each token exceeds every token granted before it in this shard, and stays below 2⁵³.
 //! 3. The clock never goes back. A lease ends at or after its deadline only: by an applied `Tick`, or by the end of the
 //!    last transaction that relied on it.

@@ -200,6 +200,7 @@ impl Machine {
             Command::Break { key, reason } => self.break_open(key, reason, cx),
             Command::BreakGrant { key, lock_id, reason } => return self.break_one(key, lock_id, reason, cx),
             Command::Cancel { session, request, key } => self.cancel(session, request, key, cx),
+            Command::Retract { session, request, key } => self.retract(session, request, &key, cx),
 
             Command::Configure(ask) if self.manager.counters.has_version_8() && self.configs.is_scratch(&ask) => {
                 self.configs.change_scratch(ask, cx.wall, &mut self.manager.counters.revision)

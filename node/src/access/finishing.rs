@@ -35,6 +35,7 @@ pub(crate) fn may_send(caller: &Identified, command: &Command, machine: &Machine
         Command::Cancel { request, .. } | Command::Withdraw { request, .. } | Command::Claim { request, .. } => {
             may_name(request)
         }
+        Command::Retract { request, .. } => may_name(request),
         Command::DecideTxn(_) | Command::ApplyTxn(_) => true,
         Command::Acquire(Acquire { request, .. })
         | Command::ReplaceHolder { by: Acquire { request, .. }, .. }

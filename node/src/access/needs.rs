@@ -78,6 +78,7 @@ pub(crate) fn own_thing(op: &Op) -> Option<Own<'_>> {
             | Command::ReleaseHeld { .. }
             | Command::Renew { .. }
             | Command::Cancel { .. }
+            | Command::Retract { .. }
             | Command::Withdraw { .. }
             | Command::FinishRun(_)
             | Command::ConfirmRun { .. }
@@ -116,6 +117,7 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::ReleaseHeld { key, .. }
         | Command::Renew { key, .. }
         | Command::Cancel { key, .. }
+        | Command::Retract { key, .. }
         | Command::Proclaim { key, .. }
         | Command::NumberWaiter { key, .. }
         | Command::Claim { key, .. }
@@ -194,9 +196,10 @@ fn to_read(pattern: &Pattern, of_prefix: Extent) -> Need<'_> {
 /// A list needs the right for any part of it. The machine leaves out the rest.
 fn of_query(query: &Query) -> Demand<'_> {
     match query {
-        Query::Object { key } | Query::History { key, .. } | Query::TxnEnded { key, .. } => {
-            Demand::One(Need::on(Read, key))
-        }
+        Query::Object { key }
+        | Query::Waiter { key, .. }
+        | Query::History { key, .. }
+        | Query::TxnEnded { key, .. } => Demand::One(Need::on(Read, key)),
         Query::Config { key, .. } | Query::Versions { key } => Demand::One(named(Read, Config, key)),
         Query::Service { key, .. } | Query::Instance { key, .. } | Query::Sample { key, .. } => {
             Demand::One(named(Read, Service, key))

@@ -269,7 +269,7 @@ pub struct Keys {
     #[serde(deserialize_with = "duration::deserialize_seconds")]
     pub shutdown_delay: Option<u32>,
 
-    /// Age by which the gateway asks a client to connect again, so that clients spread over gateways that have
+    /// Age by which the gateway asks a client library to move, so that clients spread over gateways that have
     /// restarted or were added. That costs no call and no lock. 0 means never. [default: 10m]
     #[arg(long, env = "WARDLOCK_MAX_CONNECTION_AGE", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
     #[serde(deserialize_with = "duration::deserialize_seconds")]

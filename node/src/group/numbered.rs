@@ -135,6 +135,7 @@ fn id(command: &Command) -> Option<Id> {
     | Command::Release { request, .. }
     | Command::Renew { request, .. }
     | Command::Proclaim { request, .. }
+    | Command::Retract { request, .. }
     | Command::Cancel { request, .. }) = command
     else {
         return None;

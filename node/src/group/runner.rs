@@ -23,7 +23,7 @@ use wardlock_protocol::{Batch, Command, Outcome, Term};
 use wardlock_wire::{CommitTiming, Refusal};
 
 use super::{
-    Group, breaks,
+    Group, blocked_jobs, breaks,
     inbox::Arrivals,
     leader::{Leader, PendingRead, Recipient},
     shard_calls::{ShardCall, ShardReply, run_shard_call},
@@ -357,7 +357,7 @@ impl Runner {
             let (proposal, number) = (state.last_proposal, state.leader);
             self.metrics.proposed(recipients.len());
             let since = state.queued_since.take().unwrap_or(now);
-            let breaks = breaks::find(&batch.commands);
+            let (breaks, jobs) = (breaks::find(&batch.commands), blocked_jobs::find(&batch.commands));
             self.pacer.entry(batch.commands.iter().filter(|command| !command.ends_txn()).count());
             let spent = leader.spend_allowance(&batch.commands);
             let proposed = self.group.raft.propose(leader.term, batch).await;
@@ -366,6 +366,7 @@ impl Runner {
                 drop(spent);
                 if let Ok(outcomes) = &mut outcome {
                     breaks::log(&breaks, outcomes);
+                    blocked_jobs::log(&jobs, outcomes);
                     // The time has no recipient.
                     outcomes.drain(..usize::from(has_time));
                 }
@@ -423,6 +424,7 @@ impl Runner {
                     let took = self.clock.now().saturating_sub(done.began);
                     if result.is_ok() {
                         leader.window.committed(done.bytes, took, self.clock.wall());
+                        leader.window.times.record(done.began, took);
                     }
                     if took > BRIEF {
                         leader.explain(&mut recipients, CommitTiming::new(took, self.group.log.disk_time(took)));

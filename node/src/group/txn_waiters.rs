@@ -140,7 +140,7 @@ impl TxnWaiters {
                 | Command::ReleaseHeld { lock_id, .. }
                 | Command::Convert(Convert { lock_id, .. })
                 | Command::BreakGrant { lock_id, .. } => is_old && new.txn.relies_on(lock_id.token),
-                Command::Break { key, .. } => is_old && new.txn.relies_on_any(key),
+                Command::Break { key, .. } | Command::Retract { key, .. } => is_old && new.txn.relies_on_any(key),
                 _ => command.txn_part().is_some_and(|old| old.id.is_older(new.id) && old.txn.meets(&new.txn)),
             }
         };

@@ -85,12 +85,14 @@ impl Waiters {
         self.waiting.get_mut(&repeated(session, request))?.reply.as_mut()
     }
 
-    /// Sends the outcome of the proposal, unless the request has queued.
+    /// Sends the outcome of the proposal. A request that has queued gets a notice now, and its answer later.
     pub(crate) fn send_outcome(&mut self, session: SessionId, request: RequestId, outcome: Outcome) {
         let id = repeated(session, request);
         let queued = matches!(outcome, Outcome::Queued { .. });
         if let Some(reply) = if queued { self.take_asked(id) } else { self.remove(id) } {
             reply.send(response_to(outcome));
+        } else if let Some(reply) = self.reply(session, request) {
+            reply.announce_queued();
         }
     }
 

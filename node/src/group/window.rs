@@ -22,6 +22,8 @@ use std::time::Duration;
 
 use wardlock_protocol::WallMs;
 
+use super::commit_times::CommitTimes;
+
 /// The bounds of the window, in bytes.
 const MIN: f64 = 4_096.0;
 const MAX: f64 = (2 << 20) as f64;
@@ -45,6 +47,7 @@ pub(super) struct Window {
     /// The number of the [period](PROBE_PERIOD_MS) in which the last commit ended.
     period: u64,
     probe: Option<Probe>,
+    pub(super) times: CommitTimes,
 }
 
 /// A measurement of the shortest commit.
@@ -59,7 +62,15 @@ struct Probe {
 
 impl Default for Window {
     fn default() -> Window {
-        Window { bytes: INITIAL, in_flight: 0, shortest: None, last_good: INITIAL, period: 0, probe: None }
+        Window {
+            bytes: INITIAL,
+            in_flight: 0,
+            shortest: None,
+            last_good: INITIAL,
+            period: 0,
+            probe: None,
+            times: CommitTimes::default(),
+        }
     }
 }
 
@@ -68,6 +79,12 @@ impl Window {
     pub(super) fn room(&self) -> usize {
         let limit = if self.probe.is_some() { MIN } else { self.bytes } as usize;
         limit.saturating_sub(self.in_flight).min(limit / 2)
+    }
+
+    /// The time that a new write needs. Without an entry in flight it is zero, or a shard that refuses all writes would
+    /// never learn that it has become faster.
+    pub(super) fn time_to_commit(&self) -> Duration {
+        if self.in_flight == 0 { Duration::ZERO } else { self.times.expected() }
     }
 
     pub(super) fn proposed(&mut self, bytes: usize) {

@@ -20,6 +20,10 @@ pub(super) fn describe() {
         "wardlock_job_failures",
         "Runs of a job since its last success that have failed, timed out, were lost or did not start"
     );
+    describe_gauge!(
+        "wardlock_job_overrun_seconds",
+        "Length of a run that has kept the next one from starting, or else 0"
+    );
     describe_gauge!("wardlock_job_success_age_seconds", "Time since a job's last success, or else since its first run");
     describe_gauge!(
         "wardlock_node_delay_seconds",

@@ -381,17 +381,20 @@ fn a_put_that_keeps_a_value_or_lease_fails_as_on_etcd() {
 }
 
 #[test]
-fn an_old_connection_answers_one_more_call_and_takes_no_further_ones() {
+fn a_connection_ends_after_one_more_call_when_the_gateway_is_about_to_stop_but_not_for_its_age() {
     paused(async {
         let (_cluster, _, Gateway { fronts, .. }, _) = start().await;
         fronts.turnover().set_max_age(10 * SECOND);
         let ((client, stream), serving) = (tokio::io::duplex(1 << 16), Arc::clone(&fronts));
         tokio::spawn(async move { serving.etcd(stream).await });
         let gateway = Gateway { fronts, channel: Channel::new(client).await.unwrap() };
-        for pause in [SECOND / 2, 10 * SECOND, SECOND] {
+        for _ in 0..3 {
             gateway.lease(60).await;
-            sleep(pause).await;
+            sleep(10 * SECOND).await;
         }
+        gateway.fronts.turnover().announce_stop();
+        gateway.lease(60).await;
+        sleep(SECOND).await;
         let late = gateway.channel.call::<LeaseResponse>(GRANT, &LeaseGrantRequest { ttl: 60, id: 0 }).await;
         assert!(matches!(late, Err(Ended::Broken)), "{late:?}");
     });

@@ -46,6 +46,25 @@ fn a_flood_delays_neither_a_modest_client_nor_a_release() {
 }
 
 #[test]
+fn with_slow_disks_a_write_that_would_commit_too_late_is_refused() {
+    paused(async {
+        let cluster = Cluster { fsync: Duration::from_millis(200), ..Cluster::unstarted(3) }.started().await;
+        sleep(Duration::from_secs(20)).await;
+        let client = cluster.client().await;
+        let session = open_session(&client, 600_000).await;
+        let write = async |n: u64, timeout_ms| {
+            sleep(Duration::from_millis(50 * n)).await;
+            let command = acquire(&client, session, &format!("{{a}}{n}-{timeout_ms}"), 0);
+            client.raw().write(command, Duration::from_millis(timeout_ms)).await
+        };
+        let (patient, hasty) =
+            join(join_all((0..100).map(|n| write(n, 2_000))), join_all((60..90).map(|n| write(n, 150)))).await;
+        assert!(patient.iter().all(|outcome| matches!(outcome, Ok(Outcome::Granted(_)))), "{patient:?}");
+        assert!(hasty.iter().all(|outcome| *outcome == Err(Error::Overloaded)), "{hasty:?}");
+    });
+}
+
+#[test]
 fn disks_that_are_slower_than_the_lease_depose_no_leader() {
     paused(async {
         let cluster = Cluster { fsync: Duration::from_millis(700), ..Cluster::unstarted(3) }.started().await;

@@ -26,6 +26,10 @@ impl ReplySink for Pending {
         self.set_timing(id, timing);
     }
 
+    fn announce_queued(&self, id: u64) {
+        self.set_queued(id);
+    }
+
     fn reply(&self, id: u64, result: Result<Response, Refusal>) {
         self.complete(id, result.map_err(Into::into));
     }

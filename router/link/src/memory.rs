@@ -411,6 +411,11 @@ struct ReplyPath {
 }
 
 impl ReplySink for ReplyPath {
+    // Only the metrics depend on this, so it takes no part in the network's faults.
+    fn announce_queued(&self, id: u64) {
+        self.pending.set_queued(id);
+    }
+
     fn reply(&self, id: u64, result: Result<Response, Refusal>) {
         let call = Call { pending: self.pending.clone(), id };
         // The connection of the call may have ended, and another one begun.

@@ -77,6 +77,8 @@ struct Slot {
     turn: u64,
     /// The slot that the next call has probably taken. It is prefetched, because most calls are answered in their order.
     next: u32,
+    /// Whether the call has joined the queue of a lock since its caller last polled.
+    has_queued: bool,
     state: SlotState,
     /// Only a slow call has this.
     timing: Option<Box<CommitTiming>>,
@@ -111,7 +113,7 @@ impl Table {
     fn leave(&mut self, id: u64) -> SlotState {
         let Some(slot) = self.slot(id) else { return SlotState::Free };
         slot.turn += 1;
-        slot.timing = None;
+        (slot.timing, slot.has_queued) = (None, false);
         let (left, next) = (mem::take(&mut slot.state), slot.next);
         self.prefetch(next);
         self.free.push((id as usize % CALLS) as u32);
@@ -153,7 +155,7 @@ impl Pending {
         entry.state = SlotState::Waiting { waker: None, until: None };
         let id = entry.turn << SLOT_BITS | u64::from(slot);
         drop(table);
-        Ok(PendingCall { pending: self.clone(), id, over: false })
+        Ok(PendingCall { pending: self.clone(), id, over: false, has_queued: false })
     }
 
     /// Completes a call with its reply (promise 4).
@@ -176,6 +178,17 @@ impl Pending {
         if let Some(slot) = self.table.lock().slot(id) {
             slot.timing = Some(Box::new(timing));
         }
+    }
+
+    /// Notes that a call waits in the queue of a lock, and wakes its caller, whose measurement then leaves the wait out.
+    pub(crate) fn set_queued(&self, id: u64) {
+        let mut table = self.table.lock();
+        let Some(slot) = table.slot(id) else { return };
+        slot.has_queued = true;
+        let SlotState::Waiting { waker, .. } = &mut slot.state else { return };
+        let waker = waker.take();
+        drop(table);
+        waker.into_iter().for_each(TaskWaker::send);
     }
 
     /// Refuses new calls. Those that wait go on.
@@ -209,9 +222,19 @@ impl Pending {
     }
 
     /// Polls a call. The result is `None` if its deadline has passed.
-    fn poll(self: &Arc<Self>, id: u64, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
+    fn poll(
+        self: &Arc<Self>,
+        id: u64,
+        has_queued: &mut bool,
+        context: &Context<'_>,
+        deadline: Option<Instant>,
+    ) -> Poll<Option<CallResult>> {
         let mut table = self.table.lock();
         let Some(slot) = table.slot(id) else { return Poll::Ready(Some(Err(CallError::Lost))) };
+        if mem::take(&mut slot.has_queued) {
+            *has_queued = true;
+            trace::begin_wait();
+        }
         if matches!(slot.state, SlotState::Overdue) {
             slot.state = SlotState::Waiting { waker: None, until: None };
             return Poll::Ready(None);
@@ -321,6 +344,7 @@ pub struct PendingCall {
     pending: Arc<Pending>,
     id: u64,
     over: bool,
+    pub(crate) has_queued: bool,
 }
 
 impl PendingCall {
@@ -331,7 +355,7 @@ impl PendingCall {
 
     /// Returns the answer, or `None` if the deadline has passed.
     pub(crate) fn poll(&mut self, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
-        let polled = self.pending.poll(self.id, context, deadline);
+        let polled = self.pending.poll(self.id, &mut self.has_queued, context, deadline);
         self.over |= matches!(polled, Poll::Ready(Some(_)));
         polled
     }

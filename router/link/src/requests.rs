@@ -7,7 +7,9 @@
 //! |---|---|---|
 //! | through a gateway | that gateway, with a [`Measurement`] | that gateway |
 //! | of a Rust client, answered at its first attempt | the node, with a `Stopwatch` | that node |
-//! | of a Rust client, retried | the client, with a [`Measurement`] | a node, to which the client sends the result |
+//! | of a Rust client, retried or given up | the client, with a [`Measurement`] | a node, to which the client sends the result |
+//!
+//! A cancel belongs to the request that it takes back, and is not counted.
 //!
 //! A sender marks the calls of a request that it measures, and nodes count neither those nor the calls of other nodes.
 
@@ -17,7 +19,7 @@ pub mod trace;
 
 use std::{fmt::Display, time::Duration};
 
-use wardlock_wire::{FinishedRequest, RequestOutcome};
+use wardlock_wire::{FinishedRequest, RequestKind, RequestOutcome};
 
 pub(crate) use self::stopwatch::Stopwatch;
 pub use self::{counts::render, trace::Measurement};
@@ -75,24 +77,29 @@ impl Sender {
     }
 }
 
-/// The outcome of a request whose caller has given up after this time.
-pub fn abandoned_after(time: Duration) -> RequestOutcome {
-    if time < SLOW { RequestOutcome::ClientError } else { RequestOutcome::Failed }
+/// The outcome of a request whose caller has given up after this time outside any queue. A retry shows that the cluster was
+/// in trouble, however impatient the caller was.
+pub fn abandoned_after(time: Duration, retries: u32) -> RequestOutcome {
+    if time < SLOW && retries == 0 { RequestOutcome::ClientError } else { RequestOutcome::Failed }
 }
 
 /// Counts a request that a Rust client has measured. The client reports a failure however short its timeout was.
 pub(crate) fn record_reported(mut request: FinishedRequest, sender: impl FnOnce() -> Sender) {
     if request.outcome == RequestOutcome::Failed {
-        // The latency of a request that may queue leaves out the attempts that it spent in doubt.
-        request.outcome = abandoned_after(request.latency.max(Duration::from_millis(request.trace.retry_ms.into())));
+        request.outcome = abandoned_after(request.latency, request.trace.retries);
     }
     record(Protocol::Quic, request, sender);
+}
+
+/// Counts the acquires that have failed in a client of a socket before they reached any gateway.
+pub fn record_unsent_acquires(count: u32) {
+    counts::add(Protocol::Socket, RequestKind::Acquire, RequestOutcome::Failed, SLOW, count.into());
 }
 
 /// Counts a request, and logs it if it was slow.
 #[inline]
 pub fn record(protocol: Protocol, request: FinishedRequest, sender: impl FnOnce() -> Sender) {
-    counts::add(protocol, request.kind, request.outcome, request.latency);
+    counts::add(protocol, request.kind, request.outcome, request.latency, 1);
     if request.latency >= SLOW {
         report_slow(protocol, request, sender);
     }

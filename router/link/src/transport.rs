@@ -168,6 +168,9 @@ pub trait ReplySink: Send + Sync + 'static {
     /// Tells the caller where the time of a slow call went, before its reply.
     fn explain(&self, _id: u64, _: CommitTiming) {}
 
+    /// Tells the caller that the call waits in the queue of a lock, before its reply.
+    fn announce_queued(&self, _id: u64) {}
+
     /// Whether the receiver is so far behind that it should get no further large reply.
     fn is_congested(&self) -> bool {
         false
@@ -210,6 +213,13 @@ impl Replier {
             (Some(stopwatch), _) => stopwatch.commit = Some(timing),
             (None, Some(sink)) => sink.explain(self.id, timing),
             (None, None) => {}
+        }
+    }
+
+    /// Tells the caller that the request waits in the queue of a lock.
+    pub fn announce_queued(&self) {
+        if let Some(sink) = &self.sink {
+            sink.announce_queued(self.id);
         }
     }
 
@@ -302,6 +312,11 @@ impl PendingReply {
             ReplyState::Failed(error) => error.as_ref(),
             ReplyState::Reply(_) => None,
         }
+    }
+
+    /// Returns whether a poll has found that the call has joined the queue of a lock.
+    pub fn has_queued(&self) -> bool {
+        matches!(&self.0, ReplyState::Reply(waiting) if waiting.has_queued)
     }
 
     /// Returns the answer, or `None` if there is none by the deadline. It can return 10 ms late, but is much cheaper

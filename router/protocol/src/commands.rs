@@ -442,4 +442,14 @@ pub enum Command {
 
     /// [`Command::Register`], but the outcome is [`Outcome::InstanceCreated`] if the service had no instance with the id.
     StoreInstance(Register),
+    /// Takes back an acquire whose caller has given up: removes its waiter, releases its grant, or keeps it from running
+    /// if it has not arrived yet. The outcome is [`Outcome::Cancelled`].
+    Retract {
+        /// The session of the acquire.
+        session: SessionId,
+        /// The id of the acquire.
+        request: RequestId,
+        /// The lock.
+        key: Key,
+    },
 }

@@ -92,6 +92,7 @@ impl Command {
             | Command::Proclaim { key, lock_id, .. } => CLIENT.key(key).session(lock_id.session),
             Command::Convert(ask) => CLIENT.key(&ask.key).session(ask.lock_id.session),
             Command::Cancel { key, session, .. }
+            | Command::Retract { key, session, .. }
             | Command::Claim { key, session, .. }
             | Command::Withdraw { key, session, .. } => CLIENT.key(key).session(*session),
             Command::Break { key, .. } | Command::BreakGrant { key, .. } => CLIENT.key(key),
@@ -204,6 +205,7 @@ impl Command {
             | Command::ReleaseHeld { key, .. }
             | Command::Renew { key, .. }
             | Command::Cancel { key, .. }
+            | Command::Retract { key, .. }
             | Command::Claim { key, .. }
             | Command::Withdraw { key, .. }
             | Command::DropWebhook { key, .. }
@@ -312,6 +314,7 @@ impl Command {
             | Command::Release { .. }
             | Command::ReleaseHeld { .. }
             | Command::Cancel { .. }
+            | Command::Retract { .. }
             | Command::Claim { .. }
             | Command::Withdraw { .. }
             | Command::CheckTxnStatus(_)
@@ -348,6 +351,7 @@ impl Query {
     pub fn target(&self) -> QueryTarget<'_> {
         match self {
             Query::Object { key }
+            | Query::Waiter { key, .. }
             | Query::Config { key, .. }
             | Query::Versions { key }
             | Query::Service { key, .. }
@@ -392,6 +396,7 @@ impl Query {
     pub fn size(&self) -> usize {
         let texts = match self {
             Query::Object { key }
+            | Query::Waiter { key, .. }
             | Query::Config { key, .. }
             | Query::Versions { key }
             | Query::Sample { key, .. }
@@ -437,6 +442,7 @@ impl Query {
             Query::Changes { patterns, awaited, .. } => patterns_fit(patterns) && awaited.len() <= limits::PAGE,
             Query::Sample { count, .. } => *count as usize <= limits::SAMPLE,
             Query::Object { .. }
+            | Query::Waiter { .. }
             | Query::Config { .. }
             | Query::Versions { .. }
             | Query::Instance { .. }

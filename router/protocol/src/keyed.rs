@@ -45,6 +45,7 @@ impl Command {
             | Command::Convert(Convert { request, .. })
             | Command::Release { request, .. }
             | Command::ReleaseHeld { request, .. }
+            | Command::Retract { request, .. }
             | Command::Renew { request, .. }
             | Command::Proclaim { request, .. } => request,
             _ => return None,

@@ -224,6 +224,13 @@ pub enum Query {
         /// The most bytes of values that both branches may read together; the machine has a bound, too.
         bytes: u32,
     },
+    /// [`Query::Object`], but the queue shows only the waiter with this request, however far back it is.
+    Waiter {
+        /// The lock or the election.
+        key: Key,
+        /// The request that waits.
+        request: RequestId,
+    },
 }
 
 /// The answer to a [`Query`] of the same name.

@@ -19,8 +19,8 @@ pub enum Mode {
     Exclusive,
     /// Any number of shared holders, no exclusive one.
     Shared,
-    /// At most `permits` holders at once, one permit each. All holders and waiters of a lock must name the same number;
-    /// others get [`Outcome::Mismatch`](crate::Outcome::Mismatch).
+    /// At most `permits` holders at once, one permit each. If requests name different numbers, the smallest one among
+    /// the holders and the next request counts.
     Semaphore {
         /// The number of permits.
         permits: u32,
@@ -28,6 +28,13 @@ pub enum Mode {
     /// A mode of a hierarchy, in which the holders above and below the lock count, too. The lock's name is a path
     /// ([`check_path`](crate::check_path)).
     Tree(HierarchyMode),
+}
+
+impl Mode {
+    /// The number of permits, if this is the mode of a semaphore.
+    pub fn permits(self) -> Option<u32> {
+        if let Mode::Semaphore { permits } = self { Some(permits) } else { None }
+    }
 }
 
 /// The client of a session. The session's home sends it to every shard that the session uses.

@@ -6,8 +6,9 @@ use http::{HeaderMap, HeaderName};
 use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use wardlock_client::{Error, raw::SetId};
-use wardlock_link::requests::Protocol;
+use wardlock_link::requests::{Protocol, trace};
 use wardlock_protocol::{Command, Millis, Name, Outcome, RequestId, SessionId, keyed_request};
 
 use super::{
@@ -65,6 +66,8 @@ pub struct Call<'a> {
     pub(crate) on_socket: bool,
     /// The limits for the large answers of the call's socket.
     pub(super) socket_windows: Option<&'a SocketWindows>,
+    /// Cancelled when the call's socket begins to close.
+    pub(super) socket_closing: Option<&'a CancellationToken>,
     /// The index in a batch, so that its calls get different request ids from one key.
     index: u32,
 }
@@ -97,6 +100,7 @@ impl<'a> Call<'a> {
             is_handshake: false,
             on_socket: false,
             socket_windows: None,
+            socket_closing: None,
             index: 0,
         }
     }
@@ -163,6 +167,9 @@ impl<'a> Call<'a> {
             let detail = "cancel needs the seq or the Idempotency-Key of the request; a request without them is \
                 cancelled when its connection closes";
             return Err(Problem::field("cancel", detail));
+        }
+        if cancels {
+            trace::cancels();
         }
         self.check_room(!cancels && wait > Millis(0))?;
         Ok(cancels)

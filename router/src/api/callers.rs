@@ -6,6 +6,7 @@ use std::{borrow::Cow, fmt, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use wardlock_client::Error;
 use wardlock_link::random;
 use wardlock_wire::{
@@ -50,6 +51,7 @@ pub(crate) struct Caller<B> {
     acting: Api<B>,
     credential: Credential,
     windows: SocketWindows,
+    closing: CancellationToken,
 }
 
 impl<B: Backend> Caller<B> {
@@ -60,6 +62,7 @@ impl<B: Backend> Caller<B> {
             acting: acting.unwrap_or_else(|| gateway.clone()),
             credential,
             windows: SocketWindows::default(),
+            closing: CancellationToken::new(),
         }
     }
 
@@ -67,10 +70,16 @@ impl<B: Backend> Caller<B> {
         &self.gateway
     }
 
+    /// Ends the caller's watches, each with a last page from which it can go on elsewhere.
+    pub(crate) fn end_watches(&self) {
+        self.closing.cancel();
+    }
+
     /// Does the same as [`Api::call`] with this caller's credential.
     pub(crate) async fn call<'a>(&'a self, route: &Route, call: &mut Call<'a>) -> Reply {
         call.client = Some(self);
         call.socket_windows = Some(&self.windows);
+        call.socket_closing = Some(&self.closing);
         if route.is_audited() {
             return Box::pin(self.gateway.call(self.credential.clone(), route.clone(), *call)).await;
         }

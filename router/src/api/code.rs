@@ -145,7 +145,7 @@ codes! {
     IdTaken = "id-taken", CONFLICT, No, "The Idempotency-Key is in use",
         "Another client has used this `Idempotency-Key`: choose another.";
     ModeMismatch = "mode-mismatch", CONFLICT, No, "The lock is in use in another mode",
-        "The lock, or one above or below it, is in use in another `mode`, or with another number of `permits`.";
+        "The lock, or one above or below it, is in use in another `mode`.";
     NotLeader = "not-leader", CONFLICT, No, "The session is not the leader",
         "The session is not the leader; `leaderId` is.";
     RequestTooOld = "request-too-old", CONFLICT, No, "This retry came too late",

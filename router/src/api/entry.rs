@@ -23,7 +23,7 @@ use wardlock_wire::{
 };
 
 use super::{
-    Api, Backend, Call, CallResult, Origin, Problem, Reply, Route,
+    Api, Backend, Call, CallResult, Code, Origin, Problem, Reply, Route,
     measure::{self, Measured},
     openapi, overloaded,
 };
@@ -57,6 +57,12 @@ impl<'a> Op<'a> {
     /// A request that no client waits for as such: a view of the console, or a front's own read.
     pub(crate) fn internal(label: &'static str) -> Op<'a> {
         Op { label, arrived: Instant::now(), origin: Origin::HTTP, kind: None, is_in_table: false, is_audited: false }
+    }
+
+    /// Counts the request at once, because its client has given up while it still has to clean up. Call this while the
+    /// request is polled. A further call does nothing.
+    pub(crate) fn give_up(&self) {
+        Measured::give_up(self.origin, self.kind, self.arrived);
     }
 
     pub(super) fn measure(&self) -> Measured<'a> {
@@ -171,7 +177,11 @@ impl<B: Backend> Api<B> {
     ) -> Result<T, Problem> {
         let status = result.as_ref().map_or_else(Problem::status, T::status);
         debug_assert!(openapi::allows(label, status.as_u16()), "{label} answers {status}, which is not in its spec");
-        let took = measured.end(result.as_ref().map_or_else(Problem::request_outcome, T::outcome));
+        let took = match &result {
+            Ok(answer) => measured.end(answer.outcome()),
+            Err(problem) if problem.code() == Code::Cancelled.name() => measured.end_cancelled(),
+            Err(problem) => measured.end(problem.request_outcome()),
+        };
         self.shared.durations.record(label, status, took);
         result
     }

@@ -39,7 +39,8 @@ pub(crate) struct Measured<'a> {
     origin: Origin<'a>,
     /// `None` for the requests of operators and probes, which say nothing about the service that clients get.
     kind: Option<RequestKind>,
-    ended: Option<(RequestOutcome, Duration)>,
+    /// Its outcome, unless its caller has cancelled it, and its duration.
+    ended: Option<(Option<RequestOutcome>, Duration)>,
     measurement: Measurement,
 }
 
@@ -48,12 +49,26 @@ impl<'a> Measured<'a> {
         Measured { origin, kind, ended: None, measurement: Measurement::new(arrived) }
     }
 
+    /// Counts the request that is being polled as given up now, instead of at its end.
+    pub(crate) fn give_up(origin: Origin<'a>, kind: Option<RequestKind>, arrived: Instant) {
+        drop(Measured { origin, kind, ended: None, measurement: Measurement::take_over(arrived) });
+    }
+
     pub(crate) fn run<'b, F: Future>(&'b mut self, request: Pin<&'b mut F>) -> impl Future<Output = F::Output> {
         self.measurement.run(request)
     }
 
     /// Returns the request's whole duration.
     pub(crate) fn end(&mut self, outcome: RequestOutcome) -> Duration {
+        self.end_with(Some(outcome))
+    }
+
+    /// The same for a request that its caller has cancelled, which counts like one whose caller has disconnected.
+    pub(crate) fn end_cancelled(&mut self) -> Duration {
+        self.end_with(None)
+    }
+
+    fn end_with(&mut self, outcome: Option<RequestOutcome>) -> Duration {
         let took = self.measurement.elapsed();
         self.ended = Some((outcome, took));
         took
@@ -62,9 +77,8 @@ impl<'a> Measured<'a> {
 
 impl Drop for Measured<'_> {
     fn drop(&mut self) {
-        let Some(kind) = self.kind else { return };
-        let (outcome, took) = self.ended.unzip();
-        let took = took.unwrap_or_else(|| self.measurement.elapsed());
+        let Some(kind) = self.kind.filter(|_| self.measurement.is_counted()) else { return };
+        let (outcome, took) = self.ended.unwrap_or_else(|| (None, self.measurement.elapsed()));
         let request = self.measurement.finish(kind, outcome, took);
         requests::record(self.origin.protocol, request, || self.origin.sender());
     }

@@ -38,8 +38,8 @@ pub(crate) fn refusal(outcome: Outcome) -> Problem {
                      not in a session whose own locks conflict with this one"
                 }
                 false => {
-                    "its holders or waiters use another mode or another number of permits, or a plain lock is in use \
-                     above or below it; request the same, or retry when it is free"
+                    "its holders or waiters use another mode, or a plain lock is in use above or below it; request the \
+                     same mode, or retry when it is free"
                 }
             };
             let problem = refused(Code::ModeMismatch, detail);

@@ -140,7 +140,7 @@ scalars! {
     Version(machine::Version) = whole(0, i64::MAX, |n| machine::Version(n as u64));
     /// A whole number that is not negative.
     Count(u64) = whole(0, i64::MAX, i64::unsigned_abs);
-    /// The number of holders that a semaphore may have, the same in all requests for it. Other modes have no permits.
+    /// The number of holders that a semaphore may have while this request is one of them. Other modes have no permits.
     Permits(u32) = whole(1, limits::HOLDERS as i64, |n| n as u32);
     /// Higher priorities are served first, equal ones in the order of arrival. By default 0.
     Priority(i32) = whole(i32::MIN.into(), i32::MAX.into(), |n| n as i32),

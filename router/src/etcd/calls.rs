@@ -1,6 +1,6 @@
 //! Routes each gRPC call to its handler, on behalf of its caller.
 
-use std::{pin::pin, time::Duration};
+use std::{future::poll_fn, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -28,7 +28,7 @@ use super::{
     connection::Connection,
     grpc::{Incoming, MEDIA_TYPE, Outgoing, decode, encode, time_limit},
     health, leases,
-    locks::Locks,
+    locks::{Locks, TIMEOUT},
     messages::{AuthenticateRequest, AuthenticateResponse, NO_REVISION, header},
     status::{AUTH_FAILED, AUTH_OFF, Code, DEADLINE, GONE, INVALID_TOKEN, NO_QUORUM, STOPPING, Status, unsupported},
     watch,
@@ -38,6 +38,8 @@ use crate::api::{Backend, Op, Origin};
 /// The time that a call waits for the first shard map of a new gateway, because Go's client does not retry a write.
 const MAP_TIMEOUT: Duration = Duration::from_secs(3);
 const MAP_POLL: Duration = Duration::from_millis(10);
+/// A write gives up as much as one backoff before its timeout. With this margin the call ends at its deadline, as in etcd.
+const PAST_DEADLINE: Duration = Duration::from_millis(120);
 
 /// The encoded messages of a streaming response.
 pub(super) type Responses<'a> = BoxStream<'a, Result<Bytes, Status>>;
@@ -155,7 +157,16 @@ impl<'a, B: Backend> Call<'a, B> {
                 sleep(MAP_POLL).await;
             }
             Ok(match self.connection.admit() {
-                Ok(()) => request(Locks { api: api.into_owned(), call: self }).await,
+                Ok(()) => {
+                    let mut running = pin!(request(Locks { api: api.into_owned(), call: self }));
+                    poll_fn(|context| {
+                        if self.gone.is_cancelled() {
+                            op.give_up();
+                        }
+                        running.as_mut().poll(context)
+                    })
+                    .await
+                }
                 Err(full) => Err(full),
             })
         });
@@ -183,6 +194,9 @@ impl<'a, B: Backend> Call<'a, B> {
                 () = outgoing.cancelled() => self.gone.cancel(),
                 Some(()) = self.expired() => self.gone.cancel(),
                 response = &mut served => return outgoing.send(response?),
+            }
+            if kind_of(op) == RequestKind::Read {
+                return Err(DEADLINE);
             }
             // The handler may have to leave a queue.
             return served.await.map_or(Err(DEADLINE), |response| outgoing.send(response));
@@ -228,6 +242,11 @@ impl<'a, B: Backend> Call<'a, B> {
                 },
             }
         }
+    }
+
+    /// The timeout of a write, by which the leader refuses one that it cannot commit before the deadline.
+    pub(super) fn timeout(&self) -> Duration {
+        self.deadline.map_or(TIMEOUT, |at| TIMEOUT.min(at.saturating_duration_since(Instant::now()) + PAST_DEADLINE))
     }
 
     /// Waits for the deadline, if there is one. The client's own reset at that time may never arrive.

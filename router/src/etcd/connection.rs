@@ -1,17 +1,18 @@
 //! One HTTP/2 connection. Its calls run in its task, so the responses that are ready together share a write.
 
-use std::{io, net::SocketAddr, pin::pin, sync::OnceLock, time::Duration};
+use std::{future::poll_fn, io, net::SocketAddr, pin::pin, sync::OnceLock, time::Duration};
 
 use futures_util::{
     FutureExt, StreamExt,
     future::{BoxFuture, OptionFuture},
     stream::FuturesUnordered,
 };
-use h2::Reason;
+use h2::{Reason, RecvStream};
+use http::Request;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::Semaphore,
+    sync::{Semaphore, SemaphorePermit},
     time::{sleep, timeout},
 };
 use wardlock_link::tls::PeerCertificate;
@@ -87,6 +88,22 @@ impl<'a, B: Backend> Connection<'a, B> {
         Ok(())
     }
 
+    /// Answers a call of a connection that has not authenticated, and holds the permit until the call ends or it has.
+    async fn answer_stranger<'c>(
+        &'c self,
+        request: Request<RecvStream>,
+        outgoing: Outgoing,
+        permit: SemaphorePermit<'c>,
+    ) {
+        let (mut answer, mut permit) = (pin!(calls::answer(self, request, outgoing)), Some(permit));
+        poll_fn(|context| {
+            let polled = answer.as_mut().poll(context);
+            permit.take_if(|_| self.slot.get().is_some());
+            polled
+        })
+        .await;
+    }
+
     async fn exchange<'c>(
         &'c self,
         stream: Box<dyn Transport>,
@@ -104,13 +121,14 @@ impl<'a, B: Backend> Connection<'a, B> {
         let login_time = self.server.config.header_timeout;
         let (mut login_over, mut stopping) = (pin!(sleep(login_time)), pin!(self.server.stopping.cancelled()));
         let mut http = timeout(login_time, handshake).await?.map_err(io::Error::other)?;
-        let turnover = self.server.api.turnover();
-        let (expiry, mut is_stopping) = (turnover.draw_expiry(), false);
+        let mut is_stopping = false;
+        // Libraries connect long before their first call, and connect again at once if the connection is closed.
+        let may_idle = self.login.lock().as_ref().is_some_and(Login::is_spare);
         loop {
             let is_done = is_stopping && calls.is_empty();
             tokio::select! {
                 biased;
-                () = &mut login_over, if self.slot.get().is_none() => if self.slot.get().is_none() {
+                () = &mut login_over, if !may_idle && self.slot.get().is_none() => if self.slot.get().is_none() {
                     return Err(io::ErrorKind::TimedOut.into());
                 },
                 () = &mut stopping, if !is_stopping => {
@@ -122,13 +140,17 @@ impl<'a, B: Backend> Connection<'a, B> {
                     let Some(accepted) = accepted else { return Ok(()) };
                     let (request, mut response) = accepted.map_err(io::Error::other)?;
                     // HTTP/2 does not count a cancelled call, which may still be running.
-                    if calls.len() < if self.slot.get().is_some() { CALLS } else { UNAUTHENTICATED_CALLS } {
+                    if self.slot.get().is_some() && calls.len() < CALLS {
                         calls.push(calls::answer(self, request, Outgoing::new(response)).boxed());
+                    } else if calls.len() < UNAUTHENTICATED_CALLS
+                        && let Ok(permit) = self.server.unauthenticated_calls.try_acquire()
+                    {
+                        calls.push(self.answer_stranger(request, Outgoing::new(response), permit).boxed());
                     } else {
                         response.send_reset(Reason::REFUSED_STREAM);
                     }
                     // Only now, because an idle client may not read. Open streams go on, and new calls move.
-                    if !is_stopping && turnover.is_due(expiry) {
+                    if !is_stopping && self.server.api.turnover().is_leaving() {
                         is_stopping = true;
                         http.graceful_shutdown();
                     }

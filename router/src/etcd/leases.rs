@@ -72,7 +72,7 @@ impl<B: Backend> Locks<'_, B> {
             let client_id = format!("etcd-{:08x}", random >> 96);
             let metadata = Metadata::from([(keys::CLIENT.into(), self.call.connection.address.clone())]);
             let (session, holder) = (self.session(lease)?, ClientInfo { client_id, ttl, metadata });
-            match self.api.backend().write(Command::OpenSession { session, holder }, TIMEOUT).await {
+            match self.api.backend().write(Command::OpenSession { session, holder }, self.call.timeout()).await {
                 Ok(Outcome::Opened { .. }) => {}
                 Ok(Outcome::IdTaken | Outcome::Closing | Outcome::Ended) => continue,
                 Ok(other) => return Err(other.into()),

@@ -9,8 +9,6 @@
 use std::{hash::Hasher, time::Duration};
 
 use siphasher::sip128::{Hasher128, SipHasher13};
-use tokio::time::Instant;
-use wardlock_link::requests::abandoned_after;
 use wardlock_protocol::{
     Acquire, Answer, Command, History, Incarnation, Key, Kind, LockId, Object, Outcome, Query, RequestId, SessionId,
     keyed_request, limits,
@@ -259,11 +257,10 @@ impl<B: Backend> Locks<'_, B> {
 
     /// Stops retrying when the client has gone, because it may have moved on to its next use of the same key.
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Status> {
-        let began = Instant::now();
-        let written = async { Box::pin(self.api.backend().write(command, TIMEOUT)).await };
+        let written = async { Box::pin(self.api.backend().write(command, self.call.timeout())).await };
         tokio::select! {
             biased;
-            () = self.call.gone.cancelled() => Err(GONE.counted_as(abandoned_after(began.elapsed()))),
+            () = self.call.gone.cancelled() => Err(GONE),
             outcome = written => Ok(outcome?),
         }
     }

@@ -13,7 +13,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use wardlock_client::Error;
 use wardlock_link::requests::trace;
-use wardlock_protocol::{Acquire, Command, Grant, Key, Kind, Metadata, Millis, Object, Outcome, limits};
+use wardlock_placement::ClusterVersion;
+use wardlock_protocol::{Acquire, Answer, Command, Grant, Key, Kind, Metadata, Millis, Object, Outcome, Query, limits};
 use wardlock_wire::RequestOutcome;
 
 use super::{
@@ -23,7 +24,7 @@ use super::{
     recipe::{Claim, refuse},
     status::{CONTENDED, Code, GONE, LOST, STOPPING, Status},
 };
-use crate::api::Backend;
+use crate::api::{Backend, Problem};
 
 const WAIT: Millis = limits::LEASE_MAX;
 /// The interval of a step that no event triggers.
@@ -172,7 +173,12 @@ impl<B: Backend> Locks<'_, B> {
             }
         };
         let own = |object: &Object| keys::entries(object).find(|entry| entry.was_created_at(revision));
-        let found = self.search(objects, 0, &own).await?;
+        let mut found = self.search(objects, 0, &own).await?;
+        if let (None, Some(key), Some(ticket)) = (&found.entry, &found.crowded, ticket)
+            && let Ok(object) = self.object_with(key.clone(), ticket).await
+        {
+            (found.entry, found.crowded) = (object.as_ref().and_then(own), None);
+        }
         match (found.entry, found.crowded, ticket) {
             (Some(Entry { role: Role::Waiter(_), ticket: Some(ticket), .. }), ..) | (None, Some(_), Some(ticket)) => {
                 Ok((NO_REVISION, Some(ticket.ahead(name))))
@@ -184,9 +190,24 @@ impl<B: Backend> Locks<'_, B> {
         }
     }
 
+    /// Reads a lock or an election with only this waiter in its queue. An ordinary read shows only the front of the queue.
+    async fn object_with(&self, key: Key, ticket: Ticket) -> Result<Option<Object>, Problem> {
+        match self.api.backend().read(Query::Waiter { key, request: ticket.request() }, TIMEOUT).await {
+            Ok(Answer::Object(object)) => Ok(object),
+            Ok(_) => Err(Problem::unexpected_answer()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Keeps a waiter's place, and returns when its client should ask again. That read reports any failure.
     pub(super) async fn keep_waiting(&self, key: Key, ticket: Ticket) {
-        if let Ok(object) = self.api.object(key.clone(), TIMEOUT).await {
+        let is_exact = self.api.backend().shard_map().roster.cluster_version == ClusterVersion::LATEST;
+        let read = if is_exact {
+            self.object_with(key.clone(), ticket).await
+        } else {
+            self.api.object(key.clone(), TIMEOUT).await
+        };
+        if let Ok(object) = read {
             let Some(object) = object else { return };
             let is_own = |metadata: &Metadata| Ticket::in_metadata(metadata) == Some(ticket);
             if let Some(waiter) = object.queue.iter().find(|waiter| is_own(&waiter.metadata)) {
@@ -201,7 +222,10 @@ impl<B: Backend> Locks<'_, B> {
                     },
                     never = self.restart_waits(&acquire), if acquire.key.kind == Kind::Election => match never {},
                 }
-            } else if !keys::hides_waiters(&object) || object.holders.iter().any(|grant| is_own(&grant.metadata)) {
+            } else if is_exact
+                || !keys::hides_waiters(&object)
+                || object.holders.iter().any(|grant| is_own(&grant.metadata))
+            {
                 return;
             }
         }

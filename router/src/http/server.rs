@@ -13,7 +13,7 @@
 //!    memory is short.
 //! 5. At shutdown it accepts no more connections, ends the event streams and the sockets, lets requests finish for
 //!    [`ServerConfig::drain`], then closes the rest.
-//! 6. A connection that is too old, or whose gateway is about to stop, ends after its next response: see `turnover`.
+//! 6. A connection whose gateway is about to stop ends after its next response: see `turnover`.
 
 mod detach;
 mod read_timer;
@@ -112,7 +112,7 @@ pub(crate) trait RequestHandler: Clone + Send + Sync + 'static {
         Arc::default()
     }
 
-    /// Decides when connections should move on, if they ever should.
+    /// Tells whether the gateway is about to stop.
     fn turnover(&self) -> Option<&Turnover>;
 
     /// Whether clients may connect without a certificate.
@@ -160,8 +160,8 @@ impl<B: Backend> RequestHandler for Arc<GatewayHandler<B>> {
         let (api, budget) = (self.gateway.api(), &self.sockets);
         // The boxes keep the state of a WebSocket out of every HTTP connection.
         match accepted {
-            Accepted::Socket { credential, reconnects } => {
-                Box::pin(socket::serve(stream, early, Caller::new(api, credential), reconnects, budget)).await
+            Accepted::Socket { credential, features } => {
+                Box::pin(socket::serve(stream, early, Caller::new(api, credential), features, budget)).await
             }
             Accepted::Tunnel => Box::pin(socket::tunnel::serve(stream, early, api, budget)).await,
         }
@@ -329,7 +329,6 @@ where
     stream.set_write_timeout(Some(A::UNREAD));
     let stream = Measured(Box::pin(stream), Arc::clone(&stall));
     let (handler, visitor) = (&handler, &visitor);
-    let expiry = handler.turnover().and_then(Turnover::draw_expiry);
     // A socket keeps the slot of its handshake.
     let (slot, accepted) = (&OnceLock::new(), &OnceLock::new());
     let answer = service_fn(move |mut request: Request<Incoming>| {
@@ -345,7 +344,7 @@ where
                 accepted.get_or_init(|| upgrade);
             } else if in_reserve
                 || certificate.is_some_and(PeerCertificate::expires_soon)
-                || handler.turnover().is_some_and(|turnover| turnover.is_due(expiry))
+                || handler.turnover().is_some_and(Turnover::is_leaving)
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

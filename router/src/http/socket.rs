@@ -11,7 +11,8 @@
 //!    connection closes.
 //! 3. Memory is reserved before it is used: see `budget`.
 //! 4. Calls go on while the client does not read, so they never keep a permit that other clients need.
-//! 5. A socket is closed for its age only if its client is known to reconnect, and can send all open calls again.
+//! 5. A socket is never closed for its age. Its client is asked to move, and asks for the close once it has another socket.
+//!    The gateway then waits until the client can send all open calls again, and ends each watch with a fresh token.
 
 mod budget;
 mod calls;
@@ -38,10 +39,10 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Interval, MissedTickBehavior, Sleep},
 };
-use tungstenite::protocol::frame::coding::CloseCode;
+use tungstenite::protocol::frame::coding::{CloseCode, Data};
 
 pub(crate) use self::budget::Budget;
-use self::{calls::Calls, frames::Frames};
+use self::{calls::Calls, frames::Frames, handshake::Features};
 use super::wake_filter::WakeFilter;
 use crate::api::{Backend, Caller};
 
@@ -52,8 +53,6 @@ const PING_TICKS: u32 = 2;
 const SILENT_TICKS: u32 = 6;
 /// The time that calls in flight get when the gateway closes a socket for no fault of theirs.
 const GRACE: Duration = Duration::from_secs(1);
-/// The interval at which a socket that is too old looks for a moment to close.
-const RECHECK: Duration = Duration::from_millis(250);
 /// The time that changes get after their socket has closed.
 const LAST_CHANGES: Duration = Duration::from_secs(10);
 /// The number of messages and calls after which a socket lets other tasks run.
@@ -68,8 +67,8 @@ enum End {
     Broken,
     Unread,
     Shutdown,
-    /// The socket has reached its maximum age.
-    Aged,
+    /// The client has moved to another socket.
+    Drained,
     Credential,
     Silent,
     Slow,
@@ -91,7 +90,7 @@ impl End {
         match self {
             End::Closed | End::Broken => "client",
             End::Shutdown => "shutdown",
-            End::Aged => "age",
+            End::Drained => "age",
             End::Credential => "credential",
             End::Unread | End::Silent | End::Slow => "timeout",
             End::TooLarge | End::Protocol | End::NotUtf8 | End::NoPacket => "protocol",
@@ -104,7 +103,7 @@ impl End {
         Some(match self {
             End::Closed | End::Broken | End::Unread => return None,
             End::Shutdown => (CloseCode::Away, "the gateway is shutting down: connect to another"),
-            End::Aged => (CloseCode::Away, "the socket has reached its maximum age: connect again, to any gateway"),
+            End::Drained => (CloseCode::Away, "the socket is drained: send the open calls on the new one"),
             End::Credential => (CloseCode::Policy, "the credential is not valid any more: connect with a new one"),
             End::Silent => (CloseCode::Policy, "the client has sent nothing for 60 s, not even a pong"),
             End::Slow => (CloseCode::Policy, "a message took more than 10 s to arrive"),
@@ -143,9 +142,8 @@ impl Drop for Counted {
     }
 }
 
-/// Serves a socket until it closes. `early` has the bytes that were read together with the handshake. `reconnects` is true
-/// if the handshake shows that the client will connect again.
-pub(crate) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, reconnects: bool, budget: &Arc<Budget>)
+/// Serves a socket until it closes. `early` has the bytes that were read together with the handshake.
+pub(crate) async fn serve<B, S>(stream: S, early: Bytes, caller: Caller<B>, features: Features, budget: &Arc<Budget>)
 where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin,
@@ -157,8 +155,9 @@ where
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut socket = Socket {
         frames: Frames::new(stream, &early, budget),
-        calls: Calls::new(Arc::clone(caller), reconnects, budget),
-        expiry: caller.gateway().turnover().draw_expiry().map(|at| Box::pin(tokio::time::sleep_until(at))),
+        calls: Calls::new(Arc::clone(caller), features.reconnects, budget),
+        next_move: if features.moves { next_move(caller) } else { None },
+        asks_to_move: false,
         caller,
         timers: WakeFilter::default(),
         stopping,
@@ -177,17 +176,23 @@ where
     let _ = join(tokio::time::timeout(limit, calls.finish_changes()), frames.close(end)).await;
 }
 
+fn next_move<B: Backend>(caller: &Caller<B>) -> Option<Pin<Box<Sleep>>> {
+    caller.gateway().turnover().draw_next_move().map(|at| Box::pin(tokio::time::sleep_until(at)))
+}
+
 struct Socket<'a, B, S> {
     frames: Frames<S>,
     calls: Calls<B>,
     caller: &'a Caller<B>,
-    /// Covers the shutdown, the ticks, the expiry and the check of the credential.
+    /// Covers the shutdown, the ticks, the next move and the check of the credential.
     timers: WakeFilter,
     stopping: Pin<&'a mut (dyn Future<Output = ()> + Send)>,
     ticks: Interval,
     silent_ticks: u32,
-    /// Completes when the socket is too old.
-    expiry: Option<Pin<Box<Sleep>>>,
+    /// Completes when the client should be asked to move.
+    next_move: Option<Pin<Box<Sleep>>>,
+    /// Whether that request is yet to be written.
+    asks_to_move: bool,
     /// Finds out whether the credential has ended, so that a socket without calls is closed, too.
     credential_check: Option<BoxFuture<'a, bool>>,
     /// The reason to close, and the end of the grace period.
@@ -225,11 +230,14 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<'_, B, S> {
         if self.calls.is_unauthenticated() {
             self.close_soon(End::Credential);
         }
+        if self.calls.wants_drain() && self.closing.is_none() && self.calls.can_move() {
+            self.close_soon(End::Drained);
+        }
         let is_written = self.write(cx)?.is_ready();
         match &mut self.closing {
             Some((end, _)) if is_written && self.calls.is_idle() => Poll::Ready(Err(*end)),
             // The socket reads no more, so the grace period would only hold up the client's next calls.
-            Some((end @ (End::Shutdown | End::Aged), _)) if is_written && self.calls.has_only_movable_waits() => {
+            Some((end @ (End::Shutdown | End::Drained), _)) if is_written && self.calls.has_only_movable_waits() => {
                 Poll::Ready(Err(*end))
             }
             Some((end, grace)) => grace.as_mut().poll(cx).map(|()| Err(*end)),
@@ -276,6 +284,13 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<'_, B, S> {
                 }
                 flushed => flushed?,
             }
+            if std::mem::take(&mut self.asks_to_move) {
+                self.frames.send_with(|buffer| {
+                    buffer.extend_from_slice(message::MOVE);
+                    Data::Text
+                });
+                continue;
+            }
             match self.calls.next_message() {
                 Some(write) => self.frames.send_with(write),
                 None => return Poll::Ready(Ok(())),
@@ -303,21 +318,14 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Socket<'_, B, S> {
     }
 
     fn check_age(&mut self, cx: &mut Context<'_>) {
-        while let Some(expiry) = &mut self.expiry
-            && expiry.as_mut().poll(cx).is_ready()
-        {
-            if self.calls.can_move() {
-                self.expiry = None;
-                self.close_soon(End::Aged);
-            } else {
-                let pause = if self.calls.reconnects() { RECHECK } else { TICK };
-                expiry.as_mut().reset(tokio::time::Instant::now() + pause);
-            }
+        while self.next_move.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready()) {
+            (self.asks_to_move, self.next_move) = (self.closing.is_none(), next_move(self.caller));
         }
     }
 
     /// Stops reading, and closes when the calls in flight are answered or the grace period is over.
     fn close_soon(&mut self, end: End) {
+        self.caller.end_watches();
         self.closing.get_or_insert_with(|| (end, Box::pin(tokio::time::sleep(GRACE))));
     }
 }

@@ -235,6 +235,8 @@ fn normalize(mut source: &[u8]) -> Vec<u8> {
             [b'-', b'-', ..] => continue,
             [byte] if byte.is_ascii_whitespace() || *byte == b';' => continue,
             [b'"' | b'\'', text @ .., _] => tokens.extend([b"\"", &text.to_ascii_lowercase()[..], b"\""].concat()),
+            // Valkey has this second name for the same API.
+            b"server" if source.trim_ascii_start().starts_with(b".") => tokens.extend(b"redis"),
             _ => tokens.extend(token),
         }
         tokens.push(b' ');
@@ -256,4 +258,21 @@ pub(super) fn sha1(bytes: &[u8]) -> String {
     let digits = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
     let digits = digits.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_may_call_valkeys_api_by_either_name() {
+        let unlock = |first: &str, second: &str| {
+            let source = format!(
+                "if {first}.call('get',KEYS[1]) == ARGV[1] then return {second}.call('del',KEYS[1]) else return 0 end"
+            );
+            ScriptInfo::of(source.as_bytes()).refusal
+        };
+        assert_eq!([unlock("server", "server"), unlock("redis", "server ")], [None, None]);
+        assert_eq!(unlock("myserver", "server"), Some("unknown script"));
+    }
 }

@@ -375,6 +375,8 @@ async fn sockets_keep_their_slots_and_close_at_shutdown() {
         sockets.push(socket);
     }
     assert!(matches!(connect().await, Err(tungstenite::Error::Http(response)) if response.status() == 503));
+    let readiness = sockets[2].call(json!({"id": 9, "method": "GET", "path": "/readyz"})).await;
+    assert_eq!(readiness["status"], 200, "a socket that has the last slot can be used");
 
     stop.cancel();
     for mut socket in sockets {
@@ -460,70 +462,90 @@ async fn large_reads_wait_until_their_client_has_read_earlier_answers() {
 
 const MAX_AGE: Duration = Duration::from_secs(10);
 
-async fn open_with_max_age(fake: &Fake, agent: &str) -> Socket {
+async fn open_with_max_age(fake: &Fake, features: &str) -> Socket {
     let gateway = fake.gateway();
     gateway.api().turnover().set_max_age(MAX_AGE);
     let mut request = URL.into_client_request().unwrap();
-    request.headers_mut().insert("user-agent", agent.parse().unwrap());
+    request.headers_mut().insert("user-agent", "wardlock-go".parse().unwrap());
+    request.headers_mut().insert("wardlock-features", features.parse().unwrap());
     Socket(client_async(request, connect(gateway).0).await.unwrap().0)
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_socket_is_closed_without_delay_if_its_client_can_send_all_calls_again() {
-    let (mut numbered, mut keyed) = (wait(1), wait(1));
+async fn an_old_socket_stays_open_and_its_client_is_asked_to_move_if_it_wants_that() {
+    let fake = Fake::new();
+    let mut socket = open_with_max_age(&fake, "later, Move").await;
+    for _ in 0..3 {
+        let began = Instant::now();
+        assert_eq!(socket.answers().await, [json!({"id": null, "move": true})]);
+        assert!((MAX_AGE / 10..=MAX_AGE).contains(&began.elapsed()), "{:?}", began.elapsed());
+    }
+    let mut socket = open_with_max_age(&fake, "later").await;
+    assert!(tokio::time::timeout(3 * MAX_AGE, socket.answers()).await.is_err());
+    assert_eq!(socket.call(livez(1)).await["status"], 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_socket_closes_as_soon_as_its_client_can_send_all_calls_again() {
+    let (mut numbered, mut keyed, mut lookalike) = (wait(1), wait(2), wait(3));
     (numbered["body"]["seq"], keyed["key"]) = (json!(1), json!("k"));
-    let page = json!({"id": 1, "method": "GET", "path": "/watch?lock=a&wait=0"});
-    for (agent, call) in [("wardlock-go", livez(1)), ("other", numbered), ("other", keyed), ("other", page)] {
-        let (fake, began) = (Fake::new(), Instant::now());
-        fake.watches.lock().unwrap().push_back(Err(wardlock_client::WatchError::Restored));
-        let mut socket = open_with_max_age(&fake, agent).await;
-        socket.send(json!([call])).await;
-        // The gateway must answer each call that it has not closed the socket before.
-        let code = loop {
-            let asked = Instant::now();
-            socket.send(json!([livez(2)])).await;
-            let message = socket.0.next().await.unwrap().unwrap();
-            assert_eq!(asked.elapsed(), Duration::ZERO, "{call}");
-            match message {
-                Message::Close(frame) => break u16::from(frame.unwrap().code),
-                _ => assert!(began.elapsed() <= MAX_AGE + Duration::from_secs(1), "{call}"),
-            }
-            if let Ok(Some(Ok(Message::Close(frame)))) = tokio::time::timeout(MAX_AGE / 100, socket.0.next()).await {
-                break frame.unwrap().code.into();
-            }
-        };
-        assert_eq!(code, 1001);
-        assert!(began.elapsed() >= MAX_AGE / 10);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_old_socket_stays_open_while_its_client_would_lose_something() {
-    let mut lookalike = wait(1);
     lookalike["body"]["metadata"] = json!({"seq": "1"});
-    for (agent, call) in [("other", livez(1)), ("other", lookalike.clone()), ("wardlock-go", lookalike)] {
-        let fake = Fake::new();
-        let mut socket = open_with_max_age(&fake, agent).await;
-        socket.send(json!([call])).await;
-        assert!(tokio::time::timeout(10 * MAX_AGE, socket.close_code()).await.is_err(), "{agent}: {call}");
-        socket.send(json!([{"id": 1, "abandon": true}])).await;
-        let closed = tokio::time::timeout(MAX_AGE, socket.close_code()).await;
-        assert_eq!(closed.ok(), (agent == "wardlock-go").then_some(1001));
-    }
+    let mut socket = open(&Fake::new()).await;
+    socket.send(json!([numbered, keyed, lookalike, {"id": 4, "drain": true}])).await;
+    assert!(tokio::time::timeout(MAX_AGE, socket.close_code()).await.is_err());
+    assert_eq!(socket.call(livez(5)).await["status"], 200);
+    let began = Instant::now();
+    socket.send(json!([{"id": 3, "abandon": true}])).await;
+    assert_eq!((socket.close_code().await, began.elapsed()), (1001, Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_http_connection_ends_after_its_next_response() {
+async fn a_drained_socket_ends_each_watch_and_poll_with_a_last_page() {
+    let fake = Fake::new();
+    let (mut socket, _events) = (open(&fake).await, [opens(&fake), opens(&fake)]);
+    let watch = |id: u64, query: &str| json!({"id": id, "method": "GET", "path": format!("/watch?lock=a{query}")});
+    socket.send(json!([watch(1, "&wait=60")])).await;
+    assert_eq!(socket.call(watch(2, "")).await["more"], true);
+    let (began, mut last) = (Instant::now(), Vec::new());
+    socket.send(json!([{"id": 3, "drain": true}])).await;
+    while last.len() < 2 {
+        last.extend(socket.answers().await);
+    }
+    assert!(last.iter().all(|page| page.get("more").is_none() && page["body"]["next"] == TOKEN), "{last:?}");
+    assert_eq!((socket.close_code().await, began.elapsed()), (1001, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_reports_the_acquires_that_it_could_not_send() {
+    let failed = || {
+        let series = r#"wardlock_requests_total{protocol="socket",kind="acquire",outcome="failed"} "#;
+        wardlock_link::requests::render().lines().find_map(|line| line.strip_prefix(series)?.parse::<u64>().ok())
+    };
+    let mut socket = open(&Fake::new()).await;
+    socket.send(json!([{"id": 1, "failed": 1_000_000}, livez(2)])).await;
+    assert_eq!(socket.answers().await.iter().map(brief).collect::<Vec<_>>(), [(Some(2), 200, "")]);
+    for wrong in [json!(0), json!(1_000_001), json!("many")] {
+        assert_eq!(brief(&socket.call(json!({"id": 3, "failed": wrong})).await), (Some(3), 422, "invalid-field"));
+    }
+    // Other tests of this process fail a few acquires.
+    assert_eq!(failed().unwrap() / 1_000_000, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_http_connection_ends_when_the_gateway_is_about_to_stop_but_not_for_its_age() {
     let gateway = Fake::new().gateway();
     gateway.api().turnover().set_max_age(MAX_AGE);
-    let mut stream = connect(gateway).0;
-    for is_old in [false, true] {
+    let mut stream = connect(gateway.clone()).0;
+    for is_leaving in [false, false, true] {
+        if is_leaving {
+            gateway.api().turnover().announce_stop();
+        }
         stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
         let mut response = vec![0; 4_096];
         let length = stream.read(&mut response).await.unwrap();
         let response = String::from_utf8_lossy(&response[..length]);
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
-        assert_eq!(response.contains("connection: close"), is_old, "{response}");
+        assert_eq!(response.contains("connection: close"), is_leaving, "{response}");
         sleep(MAX_AGE).await;
     }
 }

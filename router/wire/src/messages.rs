@@ -63,4 +63,9 @@ pub enum Message {
     Retried(Box<FinishedRequest>),
     /// Takes the place of [`Message::Hello`] and [`Message::Greeting`] between two nodes.
     NodeHello(Hello, Option<Lineage>, Box<StartHistory>),
+    /// Tells the caller that its call now waits in the queue of a lock, so that it can tell that wait from an outage.
+    Queued {
+        /// The id of the call.
+        id: u64,
+    },
 }

@@ -302,13 +302,22 @@ groups:
             {{- else }}A request has waited for a lock{{ end }} in {{ $labels.cluster }} for {{ $value | humanizeDuration }}
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockqueuestands
 
-      # A job that hangs or never starts needs a rule with its period: see router/JOBS.md.
+      # A job that no host calls needs a rule with its period: see router/JOBS.md.
       - alert: WardlockScheduledJobFails
         expr: max by (cluster, name) (last_over_time(wardlock_job_failures[1m])) > 0
         labels: {severity: warn}
         annotations:
           summary: 'The job {{ printf "%q" $labels.name }} of {{ $labels.cluster }} has not succeeded in its last {{ $value }} runs'
           runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockscheduledjobfails
+
+      # A former leader's series counts for up to a minute, so a run that ends soon after a skipped tick fires nothing.
+      - alert: WardlockScheduledJobHangs
+        expr: max by (cluster, name) (last_over_time(wardlock_job_overrun_seconds[1m])) > 0
+        for: 2m
+        labels: {severity: warn}
+        annotations:
+          summary: 'The job {{ printf "%q" $labels.name }} of {{ $labels.cluster }} has run for {{ $value | humanizeDuration }}, and blocks its next runs'
+          runbook_url: file:///usr/share/doc/wardlock/deploy/RUNBOOKS.md#wardlockscheduledjobhangs
 
       # A client that retries in a tight loop, or a fleet whose members share one client id.
       - alert: WardlockClientDominates

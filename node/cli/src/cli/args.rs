@@ -47,7 +47,7 @@ pub(crate) struct LockModeArgs {
     #[arg(long)]
     shared: bool,
 
-    /// Acquire one of N permits (a semaphore). All clients must use the same N.
+    /// Acquire one of N permits (a semaphore). If holders name different sizes, the smallest counts.
     #[arg(long, value_name = "N", conflicts_with = "shared",
           value_parser = clap::value_parser!(u32).range(1..=limits::HOLDERS as i64))]
     permits: Option<u32>,

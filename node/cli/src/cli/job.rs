@@ -142,7 +142,11 @@ async fn show(client: &Client, name: &Name, output: Format) -> Result<ExitCode, 
         lines.push(format!("due: {}, for callers with a minimum of {minimum}", due(&job)));
         lines.extend(job.skipped.iter().map(|skip| {
             let (at, until) = (view::time(skip.at), view::time(skip.until));
-            format!("last skip: {at} on {}, whose minimum lasts until {until}", skip.host)
+            if skip.until <= skip.at {
+                format!("last skip: {at} on {}, because the last run had not ended", skip.host)
+            } else {
+                format!("last skip: {at} on {}, whose minimum lasts until {until}", skip.host)
+            }
         }));
         lines.extend(lock.iter().map(|lock| {
             let held = refusals::held_by(&lock.holders, lock.holder_count, lock.queue_count, None);

@@ -80,7 +80,7 @@ pub(super) struct RouterArgs {
     #[arg(long, env = "WARDLOCK_SHUTDOWN_DELAY", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
     shutdown_delay: Option<u32>,
 
-    /// Age by which the router asks a client to connect again, so that clients spread over gateways that have restarted
+    /// Age by which the router asks a client library to move, so that clients spread over gateways that have restarted
     /// or were added. That costs no call and no lock. 0 means never. [default: 10m]
     #[arg(long, env = "WARDLOCK_MAX_CONNECTION_AGE", value_name = "DURATION", value_parser = duration::seconds::<u32>)]
     max_connection_age: Option<u32>,

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use wardlock_protocol::{Key, Name};
 
-use crate::support::{Dev, Socket, TIMEOUT, exchange, place, wait_until, wardlock};
+use crate::support::{Dev, Socket, TIMEOUT, exchange, http::begin, place, wait_until, wardlock};
 
 /// The sum of the series that begin with `series`, over the listeners at these ports.
 fn sum(ports: &[u16], series: &str) -> f64 {
@@ -125,6 +125,46 @@ fn a_request_counts_once_where_it_enters_and_without_its_wait() {
         drop(read(0, Duration::from_millis(1)).unwrap_err());
         requests(survivor, "quic", "read", "client_error") > 0.0
     });
+}
+
+#[test]
+fn an_acquire_whose_caller_gives_up_counts_as_failed_unless_it_has_queued() {
+    let _place = place();
+    let mut dev = Dev::anywhere(&["--processes"]);
+    let (port, everywhere) = (dev.port, [probes(&dev), vec![dev.port]].concat());
+    let counts = || ["served", "client_error", "failed"].map(|outcome| requests(&[port], "http", "acquire", outcome));
+    let (holder, waiter) = (dev.open("busy", 600.0), dev.open("hasty", 600.0));
+    assert_eq!(dev.acquire("held", &holder).status, 200);
+    let ask = |path: &str, body: &Value| {
+        let headers = [("content-type", "application/json")];
+        begin(port, "POST", &format!("/api/v1{path}"), body.to_string().as_bytes(), &headers).unwrap()
+    };
+
+    let mut body = json!({"sessionId": waiter, "wait": 600, "seq": 1});
+    let queued = ask("/locks/held/acquire", &body);
+    wait_until("it waits", TIMEOUT, || sum(&everywhere, r#"wardlock_oldest_seconds{what="waiter"}"#) > 1.0);
+    drop(queued);
+    wait_until("the waiter counts", TIMEOUT, || counts().iter().sum::<f64>() == 2.0);
+    body["cancel"] = json!(true);
+    assert_eq!(dev.post("/locks/held/acquire", &body).status, 200);
+    // On a busy machine the waiter may have taken so long to queue that it counts as failed.
+    let [served, _, failed] = counts();
+    assert_eq!((served, counts().iter().sum::<f64>()), (1.0, 2.0), "the cancel counts");
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = runtime.block_on(dev.client(Path::new(dev.ready["certs"].as_str().unwrap())));
+    let session = runtime.block_on(client.session("native").ttl(Duration::from_secs(600)).open()).unwrap();
+    (1..=3).for_each(|node| dev.signal(node, Signal::STOP));
+    let lock = ask("/locks/free/acquire", &json!({"sessionId": waiter, "wait": 600, "seq": 2}));
+    let locks = json!([{"lockName": "a"}, {"lockName": "b"}]);
+    let set = ask("/locks:acquire", &json!({"sessionId": waiter, "wait": 600, "seq": 3, "locks": locks}));
+    let native =
+        async { tokio::time::timeout(Duration::from_secs(1), session.lock("free").wait(TIMEOUT).acquire()).await };
+    assert!(runtime.block_on(native).is_err());
+    drop((lock, set));
+    wait_until("the failures count", TIMEOUT, || counts()[2] == failed + 2.0);
+    (1..=3).for_each(|node| dev.signal(node, Signal::CONT));
+    wait_until("the client's failure counts", TIMEOUT, || requests(&everywhere, "quic", "acquire", "failed") >= 1.0);
 }
 
 #[test]

@@ -105,7 +105,8 @@ pub fn queries(data: &[u8]) {
             assert!(jobs.windows(2).all(|pair| pair[0].name < pair[1].name), "a list out of order");
         }
         (Query::TxnEnded { .. }, Answer::TxnEnded(ended)) => assert!(*ended, "no transaction is under way here"),
-        (Query::Object { .. }, Answer::Object(_)) | (Query::Session { .. }, Answer::Session(_)) => {}
+        (Query::Object { .. } | Query::Waiter { .. }, Answer::Object(_))
+        | (Query::Session { .. }, Answer::Session(_)) => {}
         _ => panic!("{answer:?} answers another question than {query:?}"),
     }
     fits(Response::Answer(answer));

@@ -73,6 +73,7 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::Break { key: key.clone(), reason: "stuck".into() },
         Command::BreakGrant { key: key.clone(), lock_id, reason: "stuck".into() },
         Command::Cancel { session, request, key: key.clone() },
+        Command::Retract { session, request, key: key.clone() },
         Command::Acquire(Acquire { spaced: true, ..Acquire::new(session, request, key.clone()) }),
         Command::ReplaceHolder { token: lock_id.token, by: Acquire::new(session, request, key.clone()) },
         Command::NumberWaiter { session, key: election.clone() },
@@ -149,6 +150,7 @@ pub(super) fn all_queries() -> Vec<Query> {
     };
     vec![
         Query::Object { key: machine::key(0) },
+        Query::Waiter { key: machine::key(0), request: RequestId::Keyed { key: 1 } },
         list(Kind::Lock, "", None, None, None),
         list(Kind::Lock, "a", Some(true), None, Some("a")),
         list(Kind::Election, "", Some(false), Some(machine::session(1)), None),

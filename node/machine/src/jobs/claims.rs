@@ -172,11 +172,14 @@ impl Stored {
     }
 
     /// Handles a claim whose host has found the lock held. Returns whether the host should ask again.
-    fn block(&mut self, holder: Option<LockId>, detail: String, now: EntryTime) -> bool {
+    fn block(&mut self, holder: Option<LockId>, detail: String, has_version_8: bool, now: EntryTime) -> bool {
         let overruns = self.running_in().is_some() && holder == self.run;
         let is_leaving = holder.is_some_and(|holder| Some(holder.session) == self.claims.former);
         let patience = if is_leaving { RELEASE_TIMEOUT } else { STRANGER_TIMEOUT };
         let Some(attempt) = &mut self.claims.attempt else { return true };
+        if overruns && has_version_8 {
+            self.job.skipped = Some(Skip { host: attempt.host.clone(), at: now.wall, until: now.wall });
+        }
         let asks_again = !overruns && now.stamp.since(*attempt.blocked_since.get_or_insert(now.stamp)) < patience;
         if asks_again {
             attempt.step = Step::Blocked;
@@ -254,14 +257,14 @@ impl Jobs {
     }
 
     /// Ends the attempt of the sender. Returns whether the sender should claim the job again.
-    pub(crate) fn give_back(&mut self, name: &Name, ask: GiveBackJob, now: EntryTime) -> bool {
+    pub(crate) fn give_back(&mut self, name: &Name, ask: GiveBackJob, has_version_8: bool, now: EntryTime) -> bool {
         let GiveBackJob { session, lock, detail, .. } = ask;
         let asks_again = self.change(name, |stored| {
             let has_claim = stored.claims.session() == Some(session) && stored.claims.unconfirmed().is_none();
             let grant = match lock {
                 JobLock::Held(holder) => {
                     stored.claims.former.take_if(|former| *former == session);
-                    return !has_claim || stored.block(holder, detail, now);
+                    return !has_claim || stored.block(holder, detail, has_version_8, now);
                 }
                 JobLock::Unknown => None,
                 JobLock::Granted(lock_id) => Some(lock_id),

@@ -3,6 +3,8 @@
 //! Most locks have one holder, which is stored in the lock itself. Several are a row of pointers, so that the end of
 //! one grant among ten thousand moves pointers, not grants.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wardlock_protocol::*;
 
@@ -15,15 +17,52 @@ pub(crate) enum Holders {
     None,
     One(HeldGrant),
     #[expect(clippy::vec_box, reason = "one pointer for each holder: see the module")]
-    Many(Vec<Box<HeldGrant>>),
+    Many(Vec<Box<HeldGrant>>, Sizes),
+}
+
+/// Index: for a semaphore, how many holders have named each number of permits.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sizes(BTreeMap<u32, u32>);
+
+impl Sizes {
+    fn add(&mut self, held: &HeldGrant) {
+        if let Some(permits) = held.ask.mode.permits() {
+            *self.0.entry(permits).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, held: &HeldGrant) {
+        let Some(permits) = held.ask.mode.permits() else { return };
+        let count = self.0.get_mut(&permits).expect("invariant 6: the size of a holder is indexed");
+        *count -= 1;
+        if *count == 0 {
+            self.0.remove(&permits);
+        }
+    }
 }
 
 impl Holders {
+    #[expect(clippy::vec_box, reason = "one pointer for each holder: see the module")]
+    fn many(all: Vec<Box<HeldGrant>>) -> Holders {
+        let mut sizes = Sizes::default();
+        all.iter().for_each(|held| sizes.add(held));
+        Holders::Many(all, sizes)
+    }
+
+    /// The smallest number of permits that a holder of a semaphore has named.
+    pub(crate) fn fewest_permits(&self) -> Option<u32> {
+        match self {
+            Holders::None => None,
+            Holders::One(held) => held.ask.mode.permits(),
+            Holders::Many(_, sizes) => sizes.0.keys().next().copied(),
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         match self {
             Holders::None => 0,
             Holders::One(_) => 1,
-            Holders::Many(all) => all.len(),
+            Holders::Many(all, _) => all.len(),
         }
     }
 
@@ -35,7 +74,7 @@ impl Holders {
         let (one, many) = match self {
             Holders::None => (None, [].as_slice()),
             Holders::One(held) => (Some(held), [].as_slice()),
-            Holders::Many(all) => (None, all.as_slice()),
+            Holders::Many(all, _) => (None, all.as_slice()),
         };
         one.into_iter().chain(many.iter().map(Box::as_ref))
     }
@@ -45,7 +84,7 @@ impl Holders {
         let (one, many) = match self {
             Holders::None => (None, [].as_mut_slice()),
             Holders::One(held) => (Some(held), [].as_mut_slice()),
-            Holders::Many(all) => (None, all.as_mut_slice()),
+            Holders::Many(all, _) => (None, all.as_mut_slice()),
         };
         one.into_iter().chain(many.iter_mut().map(Box::as_mut))
     }
@@ -54,7 +93,7 @@ impl Holders {
         match self {
             Holders::None => None,
             Holders::One(held) => Some(held),
-            Holders::Many(all) => all.first().map(Box::as_ref),
+            Holders::Many(all, _) => all.first().map(Box::as_ref),
         }
     }
 
@@ -62,7 +101,7 @@ impl Holders {
         match self {
             Holders::None => None,
             Holders::One(held) => Some(held),
-            Holders::Many(all) => all.last().map(Box::as_ref),
+            Holders::Many(all, _) => all.last().map(Box::as_ref),
         }
     }
 
@@ -70,7 +109,7 @@ impl Holders {
         match self {
             Holders::None => None,
             Holders::One(held) => Some(held).filter(|held| held.token == token),
-            Holders::Many(all) => index(all, token).map(|index| all[index].as_ref()),
+            Holders::Many(all, _) => index(all, token).map(|index| all[index].as_ref()),
         }
     }
 
@@ -78,7 +117,7 @@ impl Holders {
         match self {
             Holders::None => None,
             Holders::One(held) => Some(held).filter(|held| held.token == token),
-            Holders::Many(all) => index(all, token).map(|index| all[index].as_mut()),
+            Holders::Many(all, _) => index(all, token).map(|index| all[index].as_mut()),
         }
     }
 
@@ -86,10 +125,11 @@ impl Holders {
     pub(crate) fn push(&mut self, held: HeldGrant) {
         *self = match std::mem::take(self) {
             Holders::None => Holders::One(held),
-            Holders::One(first) => Holders::Many(vec![Box::new(first), Box::new(held)]),
-            Holders::Many(mut all) => {
+            Holders::One(first) => Holders::many(vec![Box::new(first), Box::new(held)]),
+            Holders::Many(mut all, mut sizes) => {
+                sizes.add(&held);
                 all.push(Box::new(held));
-                Holders::Many(all)
+                Holders::Many(all, sizes)
             }
         }
     }
@@ -102,12 +142,13 @@ impl Holders {
                 Holders::One(held) => Some(held),
                 _ => None,
             },
-            Holders::Many(all) => {
-                let held = index(all, token).map(|index| *all.remove(index));
+            Holders::Many(all, sizes) => {
+                let held = index(all, token).map(|index| *all.remove(index))?;
+                sizes.remove(&held);
                 if all.is_empty() {
                     *self = Holders::None;
                 }
-                held
+                Some(held)
             }
         }
     }
@@ -129,7 +170,7 @@ impl<'de> Deserialize<'de> for Holders {
         Ok(match all.len() {
             0 => Holders::None,
             1 => Holders::One(*all.remove(0)),
-            _ => Holders::Many(all),
+            _ => Holders::many(all),
         })
     }
 }

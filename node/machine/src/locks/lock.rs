@@ -60,12 +60,12 @@ impl Lock {
         self.holders.len()
     }
 
-    /// The mode in use, if it excludes `mode` altogether. A lock is used as a semaphore with one number of permits, or
-    /// in a hierarchy, or as a plain lock, by all sessions alike.
-    pub(crate) fn mismatch(&self, mode: Mode) -> Option<Mode> {
+    /// The mode in use, if it excludes `mode` altogether. A lock is used as a semaphore, or in a hierarchy, or as a
+    /// plain lock, by all sessions alike. Before cluster version 8, a semaphore cannot be resized while it is in use.
+    pub(crate) fn mismatch(&self, mode: Mode, can_resize: bool) -> Option<Mode> {
         let in_use = self.mode_in_use()?;
         let agree = match (in_use, mode) {
-            (Mode::Semaphore { permits: a }, Mode::Semaphore { permits: b }) => a == b,
+            (Mode::Semaphore { permits: a }, Mode::Semaphore { permits: b }) => can_resize || a == b,
             (Mode::Semaphore { .. }, _) | (_, Mode::Semaphore { .. }) => false,
             (Mode::Tree(_), Mode::Tree(_)) => true,
             (Mode::Tree(_), _) | (_, Mode::Tree(_)) => false,
@@ -90,9 +90,15 @@ impl Lock {
                 let reserved = self.reservations().next().is_none_or(|first| first.ask.mode == Mode::Shared);
                 !self.is_full() && self.holders.first().is_none_or(beside) && reserved
             }
-            Mode::Semaphore { permits } => self.taken() < permits as usize,
+            Mode::Semaphore { permits } => self.taken() < self.size(permits),
             Mode::Tree(_) => !self.is_full(),
         }
+    }
+
+    /// The size of a semaphore for a request with these permits: the smallest that it, a holder or a reservation names.
+    fn size(&self, permits: u32) -> usize {
+        let reserved = self.reservations().filter_map(|waiter| waiter.ask.mode.permits());
+        reserved.chain(self.holders.fewest_permits()).fold(permits, u32::min) as usize
     }
 
     /// The number of holders and reservations.
@@ -147,14 +153,14 @@ impl Lock {
     pub(crate) fn is_sound(&self) -> bool {
         let rising = self.holders.iter().zip(self.holders.iter().skip(1)).all(|(a, b)| a.token < b.token);
         let modes = self.holders.iter().map(|held| held.ask.mode).chain(self.queue.iter().map(|w| w.ask.mode));
-        let agree = modes.into_iter().all(|mode| self.mismatch(mode).is_none());
+        let agree = modes.into_iter().all(|mode| self.mismatch(mode, true).is_none());
         let together = match self.holders.first().map(|held| held.ask.mode) {
             None => true,
             Some(Mode::Exclusive) => self.holders.len() == 1,
             Some(Mode::Shared) => {
                 self.holders.len() <= limits::HOLDERS && self.holders.iter().all(|held| held.ask.mode == Mode::Shared)
             }
-            Some(Mode::Semaphore { permits }) => self.holders.len() <= permits as usize,
+            Some(Mode::Semaphore { permits }) => self.holders.len() <= self.size(permits),
             // The nodes of the hierarchy are checked together, later.
             Some(Mode::Tree(_)) => self.holders.len() <= limits::HOLDERS,
         };
@@ -172,7 +178,7 @@ impl Lock {
             None => true,
             Some(Mode::Exclusive) => self.taken() == 1,
             Some(Mode::Shared) => self.taken() <= limits::HOLDERS && modes().all(|mode| mode == Mode::Shared),
-            Some(Mode::Semaphore { permits }) => self.taken() <= permits as usize,
+            Some(Mode::Semaphore { permits }) => self.taken() <= self.size(permits),
             // Sets have no locks of a hierarchy.
             Some(Mode::Tree(_)) => self.reserved == 0,
         };

@@ -189,7 +189,7 @@ impl Machine {
             // This ends a lock-delay that is over. Earlier waiters come first.
             manager.grant_next(entry, cx);
             let (session, request) = (acquire.session, acquire.request);
-            if let Some(mode) = entry.lock.mismatch(acquire.mode) {
+            if let Some(mode) = entry.lock.mismatch(acquire.mode, manager.counters.has_version_8()) {
                 manager.record(attachment, request, CachedOutcome::Mismatch(mode));
                 return Outcome::Mismatch { mode }.into();
             }

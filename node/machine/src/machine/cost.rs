@@ -11,7 +11,7 @@ impl Machine {
         match command {
             Command::DropSession { session, .. } => self.entries_of(*session).min(limits::PAGE),
             Command::Break { key, .. } => self.locks.get(key).map_or(0, |lock| lock.holder_count()),
-            Command::Release { key, .. } => self.manager.trees.waiters_below(key),
+            Command::Release { key, .. } | Command::Retract { key, .. } => self.manager.trees.waiters_below(key),
             _ => 0,
         }
     }
@@ -30,7 +30,7 @@ impl Machine {
             Query::Webhooks { .. } => self.webhooks.len(),
             Query::UnfilteredJobs { .. } | Query::Jobs { .. } | Query::JobsToSave { .. } => self.jobs.len(),
             Query::Service { key, .. } | Query::Sample { key, .. } => instances(key),
-            Query::Object { key } | Query::History { key, .. } => {
+            Query::Object { key } | Query::History { key, .. } | Query::Waiter { key, .. } => {
                 self.locks.get(key).map_or(0, |lock| lock.holder_count() + lock.queue.len())
             }
             Query::Events { after, .. } | Query::Changes { after, .. } => {

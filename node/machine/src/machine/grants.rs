@@ -15,6 +15,7 @@ use crate::{
 };
 
 mod convert;
+mod retract;
 
 pub(super) use self::convert::in_family;
 

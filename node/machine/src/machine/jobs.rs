@@ -42,7 +42,8 @@ impl Machine {
             return Outcome::Limit(Limit::Field);
         };
         let now = self.entry_time(cx);
-        if self.jobs.give_back(&name, ask, now) { Outcome::JobStarting } else { Outcome::Done }
+        let asks_again = self.jobs.give_back(&name, ask, self.manager.counters.has_version_8(), now);
+        if asks_again { Outcome::JobStarting } else { Outcome::Done }
     }
 
     pub(super) fn start_run(&mut self, ask: StartRun, rules: Rules, cx: &ApplyContext<'_>) -> Outcome {

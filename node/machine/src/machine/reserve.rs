@@ -258,7 +258,7 @@ impl Machine {
         let at = at.unwrap_or_else(|| self.locks.enter(member.key.clone(), Lock::default()));
         self.with_lock(at, |manager, entry| {
             manager.grant_next(entry, cx);
-            if let Some(mode) = entry.lock.mismatch(member.mode) {
+            if let Some(mode) = entry.lock.mismatch(member.mode, manager.counters.has_version_8()) {
                 return Err(LazyFailure::Mismatch(mode));
             }
             let ask = &manager.sets.get(id).expect("invariant 16: a part that reserves locks is stored").ask;
@@ -397,10 +397,13 @@ impl Machine {
 
     /// The stored outcome of a part, with its grants as they are now.
     fn stored_part_outcome(&self, stored: CachedOutcome, ask: &Reserve) -> LazyOutcome {
+        let can_resize = self.manager.counters.has_version_8();
         let in_the_way = || {
             let hinders = |member: &&Member| {
                 let lock = self.locks.get(&member.key);
-                lock.is_some_and(|lock| lock.mismatch(member.mode).is_some() || !lock.admits(member.mode, ask.priority))
+                lock.is_some_and(|lock| {
+                    lock.mismatch(member.mode, can_resize).is_some() || !lock.admits(member.mode, ask.priority)
+                })
             };
             ask.members.iter().find(hinders).unwrap_or(&ask.members[0]).key.clone()
         };

@@ -6,7 +6,11 @@ use wardlock_protocol::*;
 
 use crate::{
     budget::AnswerBudget,
-    locks::{links::keep_first, lock::Lock, queue::SetRole},
+    locks::{
+        links::keep_first,
+        lock::Lock,
+        queue::{SetRole, Waiter},
+    },
     machine::Machine,
     sessions::home::Session,
     viewer::{SeesAll, Viewer, seen},
@@ -32,6 +36,11 @@ impl Machine {
     pub fn query_for(&self, query: &Query, viewer: &dyn Viewer) -> Answer {
         match query {
             Query::Object { key } => Answer::Object(self.object_in(key, viewer, &mut AnswerBudget::default())),
+            Query::Waiter { key, request } => Answer::Object(self.locks.get(key).map(|lock| {
+                let waiter = lock.queue.iter().find(|waiter| waiter.ask.request.is_same(request));
+                let queue = waiter.map(|waiter| self.show_waiter(waiter)).into_iter().collect();
+                Object { queue, ..self.object(key, lock, limits::SHOWN, &mut AnswerBudget::default()) }
+            })),
             Query::List { kind, prefix, held, session, after, limit } => {
                 let filter = Filter { kind: *kind, prefix, held: *held, after: after.as_deref(), viewer };
                 let locks = match session {
@@ -232,20 +241,7 @@ impl Machine {
 
     fn object(&self, key: &Key, lock: &Lock, shown: usize, room: &mut AnswerBudget) -> Object {
         let holders = self.manager.show_all(lock.holders().take(shown), room);
-        let queue = lock.queue.iter().take(shown).map(|waiter| {
-            let holder = self.manager.holder(&waiter.ask);
-            Waiting {
-                session: waiter.ask.session,
-                holder: holder.id().to_owned(),
-                mode: waiter.ask.mode,
-                // A reservation has a priority of its own.
-                priority: self.manager.sets.of(waiter).map_or(waiter.place.priority, |part| part.ask.priority),
-                since: waiter.since_wall,
-                metadata: waiter.ask.metadata(holder.metadata()),
-                value: waiter.ask.value().cloned(),
-                reserved: waiter.stands == SetRole::Reserved,
-            }
-        });
+        let queue = lock.queue.iter().take(shown).map(|waiter| self.show_waiter(waiter));
         Object {
             key: key.clone(),
             holders,
@@ -255,6 +251,21 @@ impl Machine {
             lock_delay_until: lock.closed.as_ref().map(|closed| closed.until_wall),
             revision: lock.revision,
             intents: None,
+        }
+    }
+
+    fn show_waiter(&self, waiter: &Waiter) -> Waiting {
+        let holder = self.manager.holder(&waiter.ask);
+        Waiting {
+            session: waiter.ask.session,
+            holder: holder.id().to_owned(),
+            mode: waiter.ask.mode,
+            // A reservation has a priority of its own.
+            priority: self.manager.sets.of(waiter).map_or(waiter.place.priority, |part| part.ask.priority),
+            since: waiter.since_wall,
+            metadata: waiter.ask.metadata(holder.metadata()),
+            value: waiter.ask.value().cloned(),
+            reserved: waiter.stands == SetRole::Reserved,
         }
     }
 

@@ -109,6 +109,7 @@ fn commands() -> Vec<Command> {
         Command::Renew { request: REQUEST, key: key(), lock_id: lock_id(), lease: Some(hour) },
         Command::Break { key: key(), reason: text() },
         Command::Cancel { session, request: REQUEST, key: key() },
+        Command::Retract { session, request: REQUEST, key: key() },
         Command::Configure(Configure {
             request,
             key: key(),
@@ -219,6 +220,7 @@ fn queries() -> Vec<Query> {
     let (session, limit, after) = (SESSION, u32::MAX, || Some(text()));
     vec![
         Query::Object { key: key() },
+        Query::Waiter { key: key(), request: REQUEST },
         Query::List {
             kind: Kind::Lock,
             prefix: text(),

@@ -212,7 +212,10 @@ fn check_holders(objects: &[Object]) {
             None => {}
             Some(Mode::Exclusive) => assert_eq!(modes.len(), 1, "invariant 1: {object:?}"),
             Some(Mode::Shared) => assert!(modes.iter().all(|mode| *mode == Mode::Shared), "invariant 1: {object:?}"),
-            Some(Mode::Semaphore { permits }) => assert!(modes.len() <= *permits as usize, "invariant 1: {object:?}"),
+            Some(Mode::Semaphore { .. }) => {
+                let allows_all = |mode: &Mode| mode.permits().is_some_and(|permits| modes.len() <= permits as usize);
+                assert!(modes.iter().all(allows_all), "invariant 1: {object:?}");
+            }
             Some(Mode::Tree(_)) => panic!("no command of this history creates a hierarchy: {object:?}"),
         }
     }

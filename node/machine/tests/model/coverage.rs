@@ -66,6 +66,7 @@ const LEAST: &[(&str, u64)] = &[
     ("BreakDeadlock → Done", 150),
     ("BreakDeadlock → StaleEpoch", 8),
     ("Cancel → Done", 250),
+    ("Retract → Cancelled", 30),
     ("Cancel → StaleEpoch", 14),
     ("Checkpoint → Done", 20),
     ("CloseSession → Closing", 4),

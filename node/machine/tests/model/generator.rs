@@ -177,7 +177,11 @@ impl Generator {
                     Some(asks) => self.request(*who, asks),
                     None => known.unwrap_or(RequestId::Keyed { key: 0 }),
                 };
-                Command::Cancel { session, request, key }
+                match request {
+                    RequestId::Native { seq, .. } if seq % 4 == 0 => Command::Retract { session, request, key },
+                    RequestId::Keyed { key: id } if id % 4 == 1 => Command::Retract { session, request, key },
+                    _ => Command::Cancel { session, request, key },
+                }
             }
             Op::BreakDeadlock { who, on, late } => {
                 let (mut session, mut key) = (session(*who), key(*on));
@@ -341,6 +345,7 @@ fn again(mut command: Command, raised: Option<u8>) -> Command {
         Command::Release { request, .. }
         | Command::Renew { request, .. }
         | Command::Cancel { request, .. }
+        | Command::Retract { request, .. }
         | Command::Proclaim { request, .. }
         | Command::Claim { request, .. }
         | Command::Withdraw { request, .. } => Some(request),

@@ -139,7 +139,7 @@ impl Model {
         match mode {
             Mode::Exclusive => count == 0,
             Mode::Shared => modes.all(|mode| mode == Mode::Shared),
-            Mode::Semaphore { permits } => count < permits as usize,
+            Mode::Semaphore { .. } => modes.chain([mode]).filter_map(Mode::permits).all(|size| count < size as usize),
             Mode::Tree(_) => panic!("hierarchies have a rule of their own"),
         }
     }
@@ -373,12 +373,8 @@ pub(crate) fn came_later(one: &RequestId, other: &RequestId) -> bool {
 
 /// Whether two modes may be used for one lock at all.
 pub(crate) fn are_of_one_kind(a: Mode, b: Mode) -> bool {
-    let permits = |mode| match mode {
-        Mode::Semaphore { permits } => Some(permits),
-        Mode::Exclusive | Mode::Shared => None,
-        Mode::Tree(_) => Some(0),
-    };
-    permits(a) == permits(b)
+    let kind = |mode| (matches!(mode, Mode::Semaphore { .. }), matches!(mode, Mode::Tree(_)));
+    kind(a) == kind(b)
 }
 
 pub(crate) fn is_lease(lease: Option<Millis>) -> bool {

@@ -183,6 +183,7 @@ impl Model {
             Command::Break { key, reason } => self.break_open(key, reason),
             Command::BreakGrant { key, lock_id, reason } => self.break_one(key, *lock_id, reason, seen),
             Command::Cancel { session, request, key } => self.cancel(*session, *request, key),
+            Command::Retract { session, request, key } => self.retract(*session, *request, key),
             Command::BreakDeadlock(ask) => self.break_deadlock(ask),
             Command::Configure(ask) => self.configure(ask),
             Command::Proclaim { request, key, lock_id, value } => self.proclaim(*request, key, *lock_id, value, seen),

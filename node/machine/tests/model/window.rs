@@ -117,6 +117,7 @@ impl Model {
             | Query::Changes { .. }
             | Query::Values { .. }
             | Query::Evaluate { .. }
+            | Query::Waiter { .. }
             | Query::Sample { .. }
             | Query::Waits { .. }
             | Query::Tree { .. }

@@ -259,6 +259,7 @@ impl Runner {
             "break-grant" => Command::BreakGrant { key: line.key(2), lock_id: lock_id(), reason: "stuck".into() },
             "put" | "delete" | "rollback" => Command::Configure(self.configure(line)),
             "cancel" => Command::Cancel { session: line.session(), request, key: line.key(2) },
+            "retract" => Command::Retract { session: line.session(), request, key: line.key(2) },
             "hook" | "unhook" | "advance" | "redrive" | "forget" => self.webhook(line),
             verb => panic!("no such verb: {verb}"),
         }

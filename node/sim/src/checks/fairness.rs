@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
     time::Duration,
 };
 
@@ -88,7 +89,7 @@ impl Check for Fairness {
                 }
                 let passed = requests.iter().find(|(_, other)| {
                     // Several compatible requests are granted at once, and their answers arrive in any order.
-                    let together = other.mode == *mode && *mode != Mode::Exclusive;
+                    let together = discriminant(&other.mode) == discriminant(mode) && *mode != Mode::Exclusive;
                     let clearly = |since: At| since >= calm && mine.at.saturating_sub(since) > CLEARLY;
                     !together && other.waits.is_some_and(clearly)
                 });

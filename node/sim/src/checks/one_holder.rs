@@ -54,8 +54,9 @@ impl OneHolder {
         let excluded = match mode {
             Mode::Exclusive => !beside.is_empty(),
             Mode::Shared => beside.iter().any(|(mode, ..)| *mode != Mode::Shared),
-            Mode::Semaphore { permits } => {
-                beside.len() >= permits as usize || beside.iter().any(|(other, ..)| *other != mode)
+            Mode::Semaphore { .. } => {
+                let mut modes = beside.iter().map(|(other, ..)| *other).chain([mode]);
+                modes.any(|mode| mode.permits().is_none_or(|permits| beside.len() >= permits as usize))
             }
             Mode::Tree(mode) => {
                 beside.iter().any(|(other, ..)| !matches!(other, Mode::Tree(other) if other.goes_with(mode)))

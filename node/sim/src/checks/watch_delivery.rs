@@ -87,7 +87,10 @@ impl WatchDelivery {
                 let fits = match mode {
                     Mode::Exclusive => held.is_empty(),
                     Mode::Shared => held.values().all(|held| *held == Mode::Shared),
-                    Mode::Semaphore { permits } => held.len() < *permits as usize,
+                    Mode::Semaphore { .. } => {
+                        let mut modes = held.values().chain([mode]);
+                        modes.all(|mode| mode.permits().is_some_and(|permits| held.len() < permits as usize))
+                    }
                     Mode::Tree(mode) => {
                         held.values().all(|held| matches!(held, Mode::Tree(held) if held.goes_with(*mode)))
                     }

@@ -78,6 +78,7 @@ pub(super) fn mode(number: u32, random: &mut StdRng) -> Mode {
     match (number % 4, random.random_range(0..20)) {
         (0..2, _) | (2, 0..4) | (_, 0) => Mode::Exclusive,
         (2, _) => Mode::Shared,
+        (_, 1..10) => Mode::Semaphore { permits: 3 },
         _ => Mode::Semaphore { permits: 2 },
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use wardlock_machine::Machine;
 use wardlock_placement::{ClusterVersion, ShardMap};
 use wardlock_protocol::{Outcome, Stamp, WallMs};
-use wardlock_wire::{Op, Refusal, Response};
+use wardlock_wire::{Op, Refusal, Response, is_urgent};
 
 use super::{
     super::{ShardRequest, leader::Leader, range_check, room::Room},
@@ -128,8 +128,8 @@ impl Checks<'_> {
         }
         let refusal = match () {
             () if !self.has_quorum || self.lacks_time(leader, &request.op) => Some(Refusal::NoQuorum),
-            // The caller has stopped waiting, and nothing was done.
-            () if request.until <= now => Some(Refusal::Overloaded),
+            // The caller would stop waiting before the answer, and nothing was done.
+            () if request.until <= now + time_needed(leader, &request.op) => Some(Refusal::Overloaded),
             () => range_check::check_op(machine.range(), machine.epoch(), &self.map, &request.op),
         };
         if refusal.is_none()
@@ -147,6 +147,11 @@ impl Checks<'_> {
         self.metrics.shed((refusal == Refusal::Overloaded).into());
         request.reply.send(Err(refusal));
     }
+}
+
+/// The time that a request must have left. A write that frees something is of use even if its answer comes too late.
+fn time_needed(leader: &Leader, op: &Op) -> Duration {
+    if matches!(op, Op::Write(_)) && !is_urgent(op) { leader.window.time_to_commit() } else { Duration::ZERO }
 }
 
 /// The answer to a write whose idempotency key was used before, if there is one. The term's first entry is applied, so

@@ -11,6 +11,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -106,7 +107,7 @@ impl Relay {
             reply.send(Err(Refusal::Overloaded));
             return false;
         };
-        let answer = self.cx.parts.transport.call(to, lane, body);
+        let mut answer = self.cx.parts.transport.call(to, lane, body);
         if let Some(failure) = answer.failure() {
             let is_overloaded = matches!(failure, CallError::Refused(Refusal::Overloaded));
             reply.send(Err(if is_overloaded { Refusal::Overloaded } else { Refusal::Unreachable }));
@@ -115,7 +116,15 @@ impl Relay {
         self.relayed.increment(1);
         let deadline = Instant::now() + self.cx.timeouts().extend(timeout);
         self.cx.spawn(async move {
-            reply.send(match answer.by(deadline).await {
+            let answered = poll_fn(|context| {
+                let (had_queued, polled) = (answer.has_queued(), answer.poll_by(context, Some(deadline)));
+                if answer.has_queued() && !had_queued {
+                    reply.announce_queued();
+                }
+                polled
+            });
+            let answered = answered.await;
+            reply.send(match answered {
                 Some(Ok(response)) => Ok(response),
                 Some(Err(CallError::Refused(refusal))) => Err(refusal),
                 Some(Err(CallError::NotSent(_))) => Err(Refusal::Unreachable),

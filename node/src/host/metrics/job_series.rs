@@ -20,20 +20,28 @@ const HANDOVER: Millis = Millis(3_000);
 struct Values {
     failures: u32,
     success_age: Duration,
+    /// The length of a run that keeps the next one from starting, or else zero.
+    overrun: Duration,
 }
 
 impl Values {
     fn of(job: &JobRecord, now: WallMs) -> Values {
         let is_in_handover =
             job.outcome == RunOutcome::NotStarted && job.ended.is_some_and(|at| now < at.after(HANDOVER));
+        let age = |at: WallMs| Duration::from_millis(now.0.saturating_sub(at.0));
         Values {
             failures: job.failures.saturating_sub(is_in_handover.into()),
-            success_age: Duration::from_millis(now.0.saturating_sub(job.succeeded.unwrap_or(job.created).0)),
+            success_age: age(job.succeeded.unwrap_or(job.created)),
+            overrun: if job.overruns() { age(job.started) } else { Duration::ZERO },
         }
     }
 
     fn max(self, other: Values) -> Values {
-        Values { failures: self.failures.max(other.failures), success_age: self.success_age.max(other.success_age) }
+        Values {
+            failures: self.failures.max(other.failures),
+            success_age: self.success_age.max(other.success_age),
+            overrun: self.overrun.max(other.overrun),
+        }
     }
 }
 
@@ -45,6 +53,7 @@ pub(super) fn sample_jobs(cx: &Context, sample: &mut Sample, machine: &Machine) 
         let labels = [("name", name)];
         sample.max("wardlock_job_failures", &labels, values.failures.into());
         sample.max("wardlock_job_success_age_seconds", &labels, values.success_age.as_secs_f64());
+        sample.max("wardlock_job_overrun_seconds", &labels, values.overrun.as_secs_f64());
     }
 }
 
@@ -56,7 +65,7 @@ fn select(
     let (mut failing, mut overdue, mut healthy) = (Vec::new(), Vec::new(), Vec::new());
     for job in jobs {
         let values = Values::of(&job, now);
-        if values.failures > 0 {
+        if values.failures > 0 || job.overruns() {
             failing.push((job, values));
         } else if job.is_overdue(now) {
             overdue.push((job, values));
@@ -71,6 +80,8 @@ fn select(
 
 #[cfg(test)]
 mod tests {
+    use wardlock_protocol::Skip;
+
     use super::*;
 
     const NOW: WallMs = WallMs(1 << 40);
@@ -102,6 +113,14 @@ mod tests {
         let (named, others) = select(tenants(0).iter().chain(&late), NOW);
         assert_eq!([named[0].0.as_str(), named[1].0.as_str()], ["cron/report", "cron/backup"]);
         assert_eq!((named.len(), others), (JOB_SERIES, None));
+    }
+
+    #[test]
+    fn a_run_that_blocks_the_next_one_gets_a_series_with_its_length() {
+        let skipped = Some(Skip { host: String::new(), at: NOW, until: NOW });
+        let hanging = JobRecord { outcome: RunOutcome::Running, skipped, ..job("cron/report", 61_000, 0) };
+        let (named, _) = select(tenants(0).iter().chain([&hanging]), NOW);
+        assert_eq!([named[0].1.overrun, named[1].1.overrun], [Duration::from_secs(61), Duration::ZERO]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The etcd front when gateways, leaders and time run out. `router/tests/differential` compares its other answers with
 //! etcd's.
 
-use wardlock_placement::NodeId;
+use wardlock_placement::{NodeId, hash_name};
 
 use super::*;
 
@@ -93,6 +93,52 @@ fn a_call_ends_at_its_deadline_without_a_reset() {
         let began = Instant::now();
         assert_eq!(two.error(LOCK, named(one.lease(600).await, b"")).await, "4 context deadline exceeded");
         assert_eq!((began.elapsed().as_secs(), object(&client, key("a")).await.unwrap().queue_count), (1, 0));
+    });
+}
+
+#[test]
+fn a_call_that_reaches_its_deadline_in_an_outage_counts_as_failed_at_once() {
+    let failed = || {
+        let series = r#"wardlock_requests_total{protocol="etcd",kind="acquire",outcome="failed"} "#;
+        wardlock_link::requests::render().lines().find_map(|line| line.strip_prefix(series)?.parse::<u64>().ok())
+    };
+    paused(async {
+        let (mut cluster, _, mut one, _) = start().await;
+        let lease = one.lease(600).await;
+        for node in [1, 2] {
+            cluster.stop_node(NodeId(node)).await;
+        }
+        one.channel.headers.push(("grpc-timeout", "250m"));
+        let before = failed();
+        let _ = timeout(SECOND, one.error(LOCK, named(lease, b""))).await;
+        assert!(failed() > before);
+    });
+}
+
+#[test]
+fn a_mutex_far_back_in_the_queue_keeps_its_place_when_the_leader_changes() {
+    paused(async {
+        let (mut cluster, client, one, two) = start().await;
+        one.mutex(600, true).await;
+        for _ in 0..limits::PAGE {
+            let client = client.clone();
+            tokio::spawn(async move {
+                let waiter = acquire(&client, open_session(&client, 600_000).await, "a", 600_000);
+                client.raw().write(waiter, 600 * SECOND).await
+            });
+        }
+        sleep(SECOND).await;
+        let (waiter, ticket) = one.mutex(600, false).await;
+        let mut turn = two.watch_ahead(ticket).await;
+        let map = client.raw().shard_map();
+        let shard = map.owner(hash_name(&map.hash_key, "a")).unwrap();
+        cluster.stop_node(cluster.leader(shard)).await;
+        sleep(SETTLE).await;
+        assert!(is_silent(&mut turn).await);
+        assert_eq!(object(&client, key("a")).await.unwrap().queue_count as usize, limits::PAGE + 1);
+        one.unlock(&waiter).await;
+        assert_eq!(event(&mut turn).await, DELETE);
+        assert!(two.error(RANGE, ahead("a", ticket)).await.contains("lost its place"));
     });
 }
 

@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use quinn::{ConnectionError, RecvStream, SendStream};
 use tokio::{io::AsyncReadExt, task::JoinSet};
 use wardlock_placement::{ClusterVersion, Lineage};
-use wardlock_wire::{Body, ClientCertificate, Lane, Message, Refusal, frame::Decoder};
+use wardlock_wire::{Body, ClientCertificate, Lane, Message, Op, Refusal, frame::Decoder, operation};
 
 use super::{
     DialError, Shared,
@@ -97,7 +97,8 @@ impl Connection {
                 None => (open(&quic, lane).await?, false),
             };
             let call_bytes = if shared.hello.node.is_some() { lane.frame_bytes() } else { lane.call_bytes() };
-            let outgoing = Arc::new(Outgoing::new(lane, call_bytes, quic.clone(), announced));
+            let outgoing =
+                Arc::new(Outgoing::new(lane, call_bytes, handshake.cluster_version, quic.clone(), announced));
             writers.push((outgoing.clone(), stream));
             lanes[lane as usize] = Some(outgoing);
         }
@@ -143,6 +144,10 @@ impl Connection {
             Ok(waiting) => waiting,
             Err(error) => return PendingReply::failed(error),
         };
+        // A node of the previous release does not say when a call has queued.
+        if self.cluster_version < ClusterVersion::LATEST && operation(body).is_some_and(Op::may_queue) {
+            self.pending.set_queued(waiting.id());
+        }
         match outgoing.call(waiting.id(), body, is_measured) {
             Ok(()) => PendingReply::sent(waiting),
             Err(error) => PendingReply::failed(CallError::NotSent(error.to_string())),
@@ -202,6 +207,10 @@ impl Connection {
             }
             Message::Timing { id, timing } => {
                 self.pending.set_timing(id, timing);
+                Ok(())
+            }
+            Message::Queued { id } => {
+                self.pending.set_queued(id);
                 Ok(())
             }
             Message::Retried(request) => {

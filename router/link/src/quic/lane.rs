@@ -19,6 +19,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use wardlock_placement::ClusterVersion;
 use wardlock_wire::{Body, CommitTiming, Lane, Message, Refusal, Response, frame, is_urgent, operation};
 
 use super::{
@@ -64,6 +65,8 @@ pub(super) struct Outgoing {
     lane: Lane,
     /// The longest call that the peer accepts.
     call_bytes: usize,
+    /// The highest cluster version that both sides read.
+    cluster_version: ClusterVersion,
     connection: quinn::Connection,
     queue: Mutex<Queue>,
     wake: Signal,
@@ -100,7 +103,13 @@ pub(super) enum Unqueued {
 
 impl Outgoing {
     /// Creates an empty queue. Unless the lane is `announced` already, the stream starts with its number.
-    pub(super) fn new(lane: Lane, call_bytes: usize, connection: quinn::Connection, announced: bool) -> Outgoing {
+    pub(super) fn new(
+        lane: Lane,
+        call_bytes: usize,
+        cluster_version: ClusterVersion,
+        connection: quinn::Connection,
+        announced: bool,
+    ) -> Outgoing {
         let mut bytes = BytesMut::new();
         if !announced {
             bytes.extend_from_slice(&[lane as u8]);
@@ -108,7 +117,7 @@ impl Outgoing {
         let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, taken: Instant::now(), state: LaneState::Open });
         let wake = Signal::default();
         wake.raise();
-        Outgoing { lane, call_bytes, connection, queue, wake }
+        Outgoing { lane, call_bytes, cluster_version, connection, queue, wake }
     }
 
     /// Queues a call.
@@ -195,6 +204,12 @@ impl ReplySink for Outgoing {
 
     fn explain(&self, id: u64, timing: CommitTiming) {
         self.notify(&Message::Timing { id, timing });
+    }
+
+    fn announce_queued(&self, id: u64) {
+        if self.cluster_version == ClusterVersion::LATEST {
+            self.notify(&Message::Queued { id });
+        }
     }
 
     fn reply(&self, id: u64, result: Result<Response, Refusal>) {

@@ -35,8 +35,8 @@ struct Table([[Counts; RequestKind::ALL.len()]; Protocol::ALL.len()]);
 
 static TABLE: Table = Table::new();
 
-pub(super) fn add(protocol: Protocol, kind: RequestKind, outcome: RequestOutcome, latency: Duration) {
-    TABLE.add(protocol, kind, outcome, latency);
+pub(super) fn add(protocol: Protocol, kind: RequestKind, outcome: RequestOutcome, latency: Duration, count: u64) {
+    TABLE.add(protocol, kind, outcome, latency, count);
 }
 
 /// The requests that have entered at this process, in the text format of Prometheus.
@@ -55,14 +55,14 @@ impl Table {
         Table([const { [const { Counts::new() }; _] }; _])
     }
 
-    fn add(&self, protocol: Protocol, kind: RequestKind, outcome: RequestOutcome, latency: Duration) {
+    fn add(&self, protocol: Protocol, kind: RequestKind, outcome: RequestOutcome, latency: Duration, count: u64) {
         let latency = latency.min(LATENCY_MAX);
         let micros = latency.as_secs() * 1_000_000 + u64::from(latency.subsec_micros());
         let bucket = BOUNDS.iter().take_while(|bound| **bound < micros).count();
         let counts = &self.0[protocol as usize][kind as usize];
-        counts.buckets[outcome as usize][bucket].fetch_add(1, Relaxed);
+        counts.buckets[outcome as usize][bucket].fetch_add(count, Relaxed);
         if is_timed(outcome) {
-            counts.micros.fetch_add(micros, Relaxed);
+            counts.micros.fetch_add(count * micros, Relaxed);
         }
     }
 
@@ -114,9 +114,9 @@ mod tests {
         let table = Table::new();
         let empty = table.render();
         assert!(empty.lines().all(|line| line.starts_with('#') || line.ends_with(" 0")));
-        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::Served, Duration::from_millis(10));
-        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::Failed, Duration::MAX);
-        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::ClientError, Duration::from_millis(1));
+        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::Served, Duration::from_millis(10), 1);
+        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::Failed, Duration::MAX, 1);
+        table.add(Protocol::Redis, RequestKind::Acquire, RequestOutcome::ClientError, Duration::from_millis(1), 1);
         let text = table.render();
         assert_eq!(text.lines().count(), empty.lines().count());
         for (name, last_label, value) in [

@@ -2,9 +2,19 @@
 //!
 //! While a [`Measurement`] polls its request, the functions of this module write to it. At other times they do nothing.
 //! So the routing and the connections take part without a further argument for each call between them.
+//!
+//! A request for a lock waits by its own choice only from the moment at which the leader says that it has queued. Until
+//! then its time counts against the cluster, so a caller that gives up in an outage is a failure.
 
-use std::{cell::RefCell, future::poll_fn, pin::Pin, time::Duration};
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use wardlock_placement::{GroupId, NodeId};
 use wardlock_wire::{CommitTiming, FinishedRequest, Op, RequestKind, RequestOutcome, RequestTrace};
@@ -22,6 +32,9 @@ struct Notes {
     waiting_since: Option<Instant>,
     is_large: bool,
     is_sent_late: bool,
+    is_uncounted: bool,
+    /// The notes of the task that does the request's work, which take the place of these.
+    delegate: Option<Arc<Mutex<Option<Notes>>>>,
 }
 
 /// A request in flight.
@@ -53,13 +66,31 @@ impl Measurement {
         self.arrived.elapsed()
     }
 
+    /// Takes the measurement away from the request that is being polled, so that it can end before the request does.
+    pub fn take_over(arrived: Instant) -> Measurement {
+        let mut taken = Notes { is_uncounted: true, ..Notes::default() };
+        note(|notes| std::mem::swap(notes, &mut taken));
+        Measurement { arrived, notes: Some(taken) }
+    }
+
+    /// Whether the request is to be counted with this measurement.
+    #[inline]
+    pub fn is_counted(&self) -> bool {
+        self.notes.as_ref().is_none_or(|notes| !notes.is_uncounted)
+    }
+
     /// Ends the measurement after `took`. Without an outcome the caller has given up, which is a failure if the request
-    /// was slow.
+    /// was slow or was retried, unless it has queued.
     #[inline]
     pub fn finish(&mut self, kind: RequestKind, outcome: Option<RequestOutcome>, took: Duration) -> FinishedRequest {
-        let Notes { trace, waited, waiting_since, is_large, is_sent_late } = self.notes.take().unwrap_or_default();
+        let mut notes = self.notes.take().unwrap_or_default();
+        if let Some(delegate) = notes.delegate.take() {
+            notes = delegate.lock().take().unwrap_or_default();
+        }
+        let Notes { trace, waited, waiting_since, is_large, is_sent_late, .. } = notes;
         let latency = waiting_since.map_or(took, |since| since - self.arrived).saturating_sub(waited);
-        let (outcome, latency) = match outcome.unwrap_or_else(|| abandoned_after(latency)) {
+        let retries = if waiting_since.is_some() || !waited.is_zero() { 0 } else { trace.retries };
+        let (outcome, latency) = match outcome.unwrap_or_else(|| abandoned_after(latency, retries)) {
             RequestOutcome::Served if is_large => (RequestOutcome::Served, Duration::ZERO),
             RequestOutcome::Refused | RequestOutcome::Failed if is_sent_late => (RequestOutcome::ClientError, latency),
             outcome => (outcome, latency),
@@ -90,34 +121,48 @@ fn note(write: impl FnOnce(&mut Notes)) {
     CURRENT.with_borrow_mut(|current| current.as_mut().map(write));
 }
 
+/// Prepares the work of the request that is being polled for a task of its own, which then writes the request's notes.
+pub fn delegate<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    let shared = Arc::new(Mutex::new(Some(Notes::default())));
+    note(|notes| notes.delegate = Some(Arc::clone(&shared)));
+    async move {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            let mut notes = shared.lock();
+            let _current = Current::enter(&mut notes);
+            work.as_mut().poll(context)
+        })
+        .await
+    }
+}
+
 /// Notes an attempt of a call to a shard.
-pub fn attempt(op: &Op, shard: GroupId, node: NodeId, began: Instant) {
+pub fn attempt(op: &Op, shard: GroupId, node: NodeId) {
     note(|notes| {
         notes.trace.destination = Some((shard, node));
         if let Some(name) = op.name() {
             notes.trace.name = Some(name.clone());
         }
-        if op.may_queue() {
-            notes.waiting_since.get_or_insert(began);
-        }
     });
 }
 
-/// Notes that a call is retried after this time. Unless it `may_be_queued`, its wait for a lock has not begun yet.
-pub fn retry(after: Duration, may_be_queued: bool, now: Instant) {
+/// Notes that a call is retried after this time.
+pub fn retry(after: Duration) {
     note(|notes| {
         notes.trace.retries += 1;
         notes.trace.retry_ms = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
         notes.trace.commit = None;
-        if let Some(since) = notes.waiting_since.as_mut().filter(|_| !may_be_queued) {
-            *since = now;
-        }
     });
 }
 
 /// Notes that the request waits by its own choice, until [`end_wait`] or until its end.
 pub fn begin_wait() {
-    note(|notes| notes.waiting_since = notes.waiting_since.or_else(|| Some(Instant::now())));
+    begin_wait_at(Instant::now());
+}
+
+/// The same for a wait that has begun earlier.
+pub fn begin_wait_at(began: Instant) {
+    note(|notes| notes.waiting_since = notes.waiting_since.or(Some(began)));
 }
 
 /// Notes the end of a wait, with its length if the leader has stated that.
@@ -140,14 +185,17 @@ pub fn sent_late() {
     note(|notes| notes.is_sent_late = true);
 }
 
+/// Notes that the request only takes back another one, which is counted itself.
+pub fn cancels() {
+    note(|notes| notes.is_uncounted = true);
+}
+
 pub(crate) fn slow_commit(timing: CommitTiming) {
     note(|notes| notes.trace.commit = Some(timing));
 }
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
     use tokio::time::{sleep, timeout};
 
     use super::*;
@@ -198,12 +246,27 @@ mod tests {
     async fn a_caller_that_gives_up_counts_as_a_failure_unless_it_was_queued() {
         assert_eq!(measure(sleep(ms(9_000))).await, (RequestOutcome::Failed, ms(1_000)));
         assert_eq!(measure(wait(ms(9_000), None)).await, (RequestOutcome::ClientError, ms(10)));
-        let without_leader = async {
-            begin_wait();
+        let queued_late = async {
             sleep(ms(900)).await;
-            retry(ms(900), false, Instant::now());
-            sleep(ms(900)).await;
+            wait(ms(900), None).await;
         };
-        assert_eq!(measure(without_leader).await, (RequestOutcome::Failed, ms(900)));
+        assert_eq!(measure(queued_late).await, (RequestOutcome::Failed, ms(910)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_impatient_caller_counts_as_a_failure_only_after_a_retry() {
+        for (retries, expected) in [(0, RequestOutcome::ClientError), (1, RequestOutcome::Failed)] {
+            let mut measurement = Measurement::new(Instant::now());
+            measurement.run(pin!(async { (0..retries).for_each(|_| retry(ms(10))) })).await;
+            assert_eq!(measurement.finish(RequestKind::Acquire, None, ms(20)).outcome, expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_knows_whether_its_task_has_queued() {
+        let in_task =
+            async |work: futures_util::future::BoxFuture<'static, ()>| tokio::spawn(delegate(work)).await.unwrap();
+        assert_eq!(measure(in_task(Box::pin(sleep(ms(9_000))))).await, (RequestOutcome::Failed, ms(1_000)));
+        assert_eq!(measure(in_task(Box::pin(wait(ms(9_000), None)))).await, (RequestOutcome::ClientError, ms(10)));
     }
 }

@@ -234,6 +234,11 @@ impl JobRecord {
         now > self.due().after(self.at_least)
     }
 
+    /// Whether the last run still goes on, and has kept a host from starting the next one when that was due.
+    pub fn overruns(&self) -> bool {
+        self.outcome == RunOutcome::Running && self.skipped.as_ref().is_some_and(|skip| skip.until <= skip.at)
+    }
+
     /// Whether the job is failing or overdue.
     pub fn is_unhealthy(&self, now: WallMs) -> bool {
         self.is_failing() || self.is_overdue(now)
@@ -249,7 +254,7 @@ impl JobRecord {
     }
 }
 
-/// A caller that came too early.
+/// A caller that came too early, or while the last run still held the lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skip {
     /// Its client id.

@@ -25,9 +25,8 @@ pub enum Outcome {
     WaitTimeout(Blocked),
     /// The client cancelled the request, or another request of the same session replaced it.
     Cancelled,
-    /// The lock is in use as a semaphore with another number of permits, or one of the two uses is a semaphore or in a
-    /// hierarchy and the other is not. In a hierarchy, the other use can be of a lock above or below, or of the same
-    /// session.
+    /// The lock is in use, and one of the two uses is a semaphore or in a hierarchy and the other is not. In a hierarchy,
+    /// the other use can be of a lock above or below, or of the same session.
     Mismatch {
         /// The mode in use.
         mode: Mode,

@@ -74,7 +74,7 @@ pub enum MemberFailure {
     WaitTimeout(Blocked),
     /// The session already holds it through another request; this is that grant.
     AlreadyHeld(Box<Grant>),
-    /// It is in use in an incompatible mode, or with another number of permits.
+    /// It is in use in an incompatible mode.
     Mismatch {
         /// The mode in use.
         mode: Mode,

@@ -38,7 +38,7 @@ pub(crate) struct JobDoc<'a> {
     last_skip: Option<SkipDoc<'a>>,
 }
 
-/// The last caller since the last run that came too early.
+/// The last caller since the last run that came too early, or while that run still held the lock.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = JobSkip))]
 struct SkipDoc<'a> {

@@ -12,8 +12,9 @@ impl<B: Backend> Api<B> {
         self.liveness()
     }
 
-    pub(crate) async fn get_readiness(&self, _: &Call<'_>) -> CallResult {
-        self.readiness()
+    pub(crate) async fn get_readiness(&self, call: &Call<'_>) -> CallResult {
+        // A client that tries a new socket has its slot already, and is no load balancer.
+        if call.on_socket { readiness(self.health()) } else { self.readiness() }
     }
 
     pub(crate) async fn get_metrics(&self, _: &Call<'_>) -> CallResult {
@@ -29,15 +30,18 @@ impl<B: Backend> Api<B> {
     }
 
     pub(crate) fn readiness(&self) -> CallResult {
-        let ready = if self.is_full() { Err(FULL.to_owned()) } else { self.check_health() };
-        ready.map_err(|why| Code::NotReady.because(why))?;
-        Reply::ok(&Health { status: "ready" })
+        readiness(if self.is_full() { Err(FULL.to_owned()) } else { self.check_health() })
     }
 
     /// The metrics, whoever asks.
     pub(crate) fn metrics(&self, names: Names) -> Reply {
         Reply::metrics((self.info().metrics)(names))
     }
+}
+
+fn readiness(health: Result<(), String>) -> CallResult {
+    health.map_err(|why| Code::NotReady.because(why))?;
+    Reply::ok(&Health { status: "ready" })
 }
 
 #[derive(Serialize)]

@@ -10,7 +10,6 @@ use wardlock_client::{
     Error,
     raw::{AcquireSetError, LockSetRequest, SetId},
 };
-use wardlock_link::requests::trace;
 use wardlock_protocol::{Key, Member, Name, Outcome, RequestId, limits};
 
 use super::locks::lock_mode;
@@ -112,10 +111,6 @@ impl<B: Backend> Api<B> {
         let id = numbers.map(|(seq, low)| SetId::Numbered { seq, low }).or(key.map(SetId::Keyed));
         let wait = Duration::from_millis(wait.0);
         let set = LockSetRequest { session, members, lease, wait, priority, lock_delay, metadata };
-        // A set with an id is acquired in a task of its own, which cannot report the length of its wait.
-        if id.is_some() && !wait.is_zero() {
-            trace::begin_wait();
-        }
         let taken = match id {
             Some(id) if cancels => {
                 let cancelled = timeout(call.left(), self.backend().cancel_set(set, id)).await;

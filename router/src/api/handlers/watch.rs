@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use serde::Deserialize;
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 use wardlock_client::{WatchError, WatchEvent, WatchToken, internal::EventSource};
 use wardlock_link::requests::trace;
 use wardlock_protocol::{Pattern, WallMs};
@@ -107,7 +108,7 @@ impl<B: Backend> Api<B> {
                 call.check_room(!wait.is_zero())?;
                 let _slot = self.watch_slot()?;
                 let events = self.backend().watch(patterns, since, call.timeout).await?;
-                self.poll(events, wait, page_size(request.limit) as usize, form).await
+                self.poll(events, wait, page_size(request.limit) as usize, form, self.closing(call)).await
             }
             None => {
                 let opened = self.watch_stream(patterns, since, reconnects, call).await;
@@ -116,10 +117,27 @@ impl<B: Backend> Api<B> {
         }
     }
 
+    /// The token that is cancelled when the call's connection is about to close. A watch then ends with its latest position:
+    /// the one that its client has can be seconds old, and a busy shard does not store its events for that long.
+    fn closing<'a>(&'a self, call: &Call<'a>) -> &'a CancellationToken {
+        call.socket_closing.unwrap_or(self.stopping())
+    }
+
     /// A page of events, as soon as there is one, or an empty page after `wait`.
-    async fn poll(&self, mut events: B::Watch, wait: Duration, limit: usize, form: Form) -> CallResult {
+    async fn poll(
+        &self,
+        mut events: B::Watch,
+        wait: Duration,
+        limit: usize,
+        form: Form,
+        closing: &CancellationToken,
+    ) -> CallResult {
         trace::begin_wait();
-        let first = tokio::time::timeout(wait, events.next()).await.ok().transpose().map_err(gap)?;
+        let first = tokio::select! {
+            biased;
+            first = tokio::time::timeout(wait, events.next()) => first.ok().transpose().map_err(gap)?,
+            () = closing.cancelled() => None,
+        };
         // After a gap in the page, the next poll meets it too, because its token is before the gap.
         let page = Page::collect(&mut events, first, limit, form);
         // Clients take a short page for all that there is.
@@ -301,7 +319,10 @@ impl<B: Backend> StreamSource for EventStream<B> {
         let first = loop {
             tokio::select! {
                 biased;
-                () = stopping.cancelled() => return None,
+                () = stopping.cancelled() => {
+                    self.ended = true;
+                    return self.keep_alive.last(self.events.token());
+                }
                 first = self.events.next() => break first,
                 () = self.keep_alive.wait(true) => {
                     if let Some(id) = self.keep_alive.due(Some(self.events.token())) {

@@ -13,7 +13,7 @@ use http::StatusCode;
 use smol_str::SmolStr;
 use tokio::{sync::oneshot, task::coop, time::Instant};
 use tungstenite::protocol::frame::coding::Data;
-use wardlock_link::requests::Protocol;
+use wardlock_link::requests::{self, Protocol};
 use wardlock_wire::RequestOutcome;
 
 use super::{
@@ -45,6 +45,8 @@ pub(super) struct Calls<B> {
     is_unauthenticated: bool,
     /// Whether the client is known to connect again, and to retry its open calls.
     reconnects: bool,
+    /// Whether the client has asked the gateway to close the socket.
+    wants_drain: bool,
 }
 
 struct InFlight {
@@ -69,6 +71,7 @@ enum Kind {
     /// A request for locks, a watch or a snapshot. It may take long, and is of no use without its client.
     Acquire,
     Watch,
+    Snapshot,
     /// The answer to any other change is small.
     Change,
 }
@@ -91,6 +94,7 @@ impl<B: Backend> Calls<B> {
             writing: Charge::default(),
             is_unauthenticated: false,
             reconnects,
+            wants_drain: false,
         }
     }
 
@@ -103,8 +107,8 @@ impl<B: Backend> Calls<B> {
         self.running.is_empty() && self.answers.is_empty()
     }
 
-    pub(super) fn reconnects(&self) -> bool {
-        self.reconnects
+    pub(super) fn wants_drain(&self) -> bool {
+        self.wants_drain
     }
 
     /// Whether the client would lose nothing if the socket closed now.
@@ -112,9 +116,9 @@ impl<B: Backend> Calls<B> {
         self.reconnects && self.running.notes().all(|(_, call)| call.is_repeatable())
     }
 
-    /// Whether only waits are left, which the client will send to its next gateway.
+    /// Whether only waits are left, which the client will send to its next gateway. A watch still owes its last page.
     pub(super) fn has_only_movable_waits(&self) -> bool {
-        let are_waits = self.running.notes().all(|(_, call)| matches!(call.kind, Kind::Acquire | Kind::Watch));
+        let are_waits = self.running.notes().all(|(_, call)| matches!(call.kind, Kind::Acquire | Kind::Snapshot));
         self.answers.is_empty() && are_waits && self.can_move()
     }
 
@@ -131,6 +135,8 @@ impl<B: Backend> Calls<B> {
             match item {
                 Err(problem) => self.refuse(None, problem),
                 Ok((id, Ok(Item::Abandon))) => self.abandon(id),
+                Ok((_, Ok(Item::Drain))) => (self.wants_drain, self.reconnects) = (true, true),
+                Ok((_, Ok(Item::Failed(count)))) => requests::record_unsent_acquires(count),
                 Ok((id, _)) if self.running.contains(id) => {
                     self.refuse(None, Problem::field("id", format!("id: call {id} is still in flight")));
                 }
@@ -154,7 +160,8 @@ impl<B: Backend> Calls<B> {
             Route::Acquire(_) | Route::AcquireSet | Route::Convert(_) | Route::Elect(_) if !request.is_urgent() => {
                 Kind::Acquire
             }
-            Route::Watch | Route::Snapshot => Kind::Watch,
+            Route::Watch => Kind::Watch,
+            Route::Snapshot => Kind::Snapshot,
             Route::Txn => Kind::Transaction,
             _ if request.route.method().is_safe() => Kind::Read,
             _ => Kind::Change,
@@ -175,7 +182,7 @@ impl<B: Backend> Calls<B> {
 
     /// Abandons the requests for locks and the watches, because their client has left.
     pub(super) fn abandon_waits(&mut self) {
-        self.abandon_where(|kind| matches!(kind, Kind::Acquire | Kind::Watch));
+        self.abandon_where(|kind| matches!(kind, Kind::Acquire | Kind::Watch | Kind::Snapshot));
     }
 
     /// Runs the changes in flight to their end, without answers, and abandons all other calls.
@@ -233,7 +240,9 @@ impl<B: Backend> Calls<B> {
             match (self.account.charge(bytes), call.kind) {
                 (Some(more), _) => charge += more,
                 (None, Kind::Change | Kind::Acquire) => charge += self.account.force(bytes),
-                (None, Kind::Read | Kind::Watch) => reply = Code::Overloaded.because(OVERLOADED).into(),
+                (None, Kind::Read | Kind::Watch | Kind::Snapshot) => {
+                    reply = Code::Overloaded.because(OVERLOADED).into()
+                }
                 (None, Kind::Transaction) => {
                     let detail = "there was no memory for the answer; retry with the same key";
                     reply = Problem::outcome_unknown(detail).into();

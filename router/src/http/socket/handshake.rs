@@ -23,30 +23,43 @@ pub(crate) enum Accepted {
     Socket {
         /// The credential of all its calls.
         credential: Credential,
-        /// Whether its client is known to connect again, and to retry its open calls.
-        reconnects: bool,
+        features: Features,
     },
     Tunnel,
 }
 
+/// The abilities that a client shows in its handshake.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Features {
+    /// It connects again, and retries its open calls.
+    pub(super) reconnects: bool,
+    /// It wants to be asked to move.
+    pub(super) moves: bool,
+}
+
+impl Features {
+    pub(crate) fn of(head: &Parts) -> Features {
+        let is_shipped = head.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"wardlock-"));
+        let moves = lists(head, HeaderName::from_static("wardlock-features"), "move");
+        Features { reconnects: is_shipped || moves, moves }
+    }
+}
+
 /// Whether a request is a valid handshake on a connection that can be upgraded.
 pub(crate) fn is_valid(head: &Parts) -> bool {
-    let lists = |name: HeaderName, word: &str| {
-        let lines = head.headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
-        lines.flat_map(|line| line.split(',')).any(|member| member.trim().eq_ignore_ascii_case(word))
-    };
     let key = head.headers.get(SEC_WEBSOCKET_KEY).and_then(|key| STANDARD.decode(key).ok());
     head.extensions.get::<Upgradable>().is_some()
         && (&head.method, head.version) == (&Method::GET, Version::HTTP_11)
-        && lists(CONNECTION, "upgrade")
-        && lists(UPGRADE, "websocket")
-        && lists(SEC_WEBSOCKET_VERSION, "13")
+        && lists(head, CONNECTION, "upgrade")
+        && lists(head, UPGRADE, "websocket")
+        && lists(head, SEC_WEBSOCKET_VERSION, "13")
         && key.is_some_and(|key| key.len() == 16)
 }
 
-/// Whether the request comes from one of Wardlock's own clients.
-pub(crate) fn is_shipped_client(head: &Parts) -> bool {
-    head.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"wardlock-"))
+/// Whether a header's list has this word.
+fn lists(head: &Parts, name: HeaderName, word: &str) -> bool {
+    let lines = head.headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).any(|member| member.trim().eq_ignore_ascii_case(word))
 }
 
 /// Adds the headers of the handshake to the API's response.

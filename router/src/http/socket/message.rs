@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::api::{
     Call, Code, Problem, Reply, Route,
     handlers::batch::BatchMethod,
-    input::{Input, Object, read_field},
+    input::{EmptyRequest, Input, Object, read_field},
     path,
     types::{self, Optional},
 };
@@ -29,6 +29,8 @@ const ITEMS: usize = 1_000;
 const PATH_BYTES: usize = 16 << 10;
 /// The same for a watch, which has room for its longest names, percent-encoded, and for its token.
 const WATCH_PATH_BYTES: usize = 256 << 10;
+/// The most failures that one item can report.
+const FAILED_MAX: u32 = 1_000_000;
 /// The length of a short call, from which the number of calls in a message is estimated.
 const USUAL_CALL_BYTES: usize = 64;
 
@@ -168,6 +170,10 @@ impl<'a, T: Deserialize<'a>> Visitor<'a> for Splitter<T> {
 pub(super) enum Item<'a> {
     Call(Request<&'a str>),
     Abandon,
+    /// The client has another socket, and wants this one closed.
+    Drain,
+    /// This many acquires have failed in the client before they reached a gateway.
+    Failed(u32),
 }
 
 /// A call whose route is known. Its body is borrowed from the message until its memory is reserved.
@@ -200,6 +206,12 @@ struct AbandonFields {
     abandon: bool,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DrainFields {
+    drain: bool,
+}
+
 fn read<'a>(item: &'a RawValue, attached: Option<&[u8]>) -> Parsed<'a> {
     const ID: &str = "each item must be an object whose id is a whole number, 0 or higher";
     if !item.get().starts_with('{') {
@@ -207,7 +219,13 @@ fn read<'a>(item: &'a RawValue, attached: Option<&[u8]>) -> Parsed<'a> {
     }
     let mut fields = Object::json(item.get().as_bytes())?;
     let id = take_json(&mut fields, "id").and_then(|id| id.parse().ok()).ok_or_else(|| Problem::field("id", ID))?;
-    Ok((id, if fields.has("abandon") { read_abandon(fields) } else { read_call(fields, attached).map(Item::Call) }))
+    let item = match ["abandon", "drain", "failed"].into_iter().find(|name| fields.has(name)) {
+        Some("abandon") => fields.read().and_then(|AbandonFields { abandon }| flag("abandon", abandon, Item::Abandon)),
+        Some("drain") => fields.read().and_then(|DrainFields { drain }| flag("drain", drain, Item::Drain)),
+        Some(_) => read_failed(fields),
+        None => read_call(fields, attached).map(Item::Call),
+    };
+    Ok((id, item))
 }
 
 fn take_json<'a>(fields: &mut Object<'a>, name: &str) -> Option<&'a str> {
@@ -217,11 +235,16 @@ fn take_json<'a>(fields: &mut Object<'a>, name: &str) -> Option<&'a str> {
     }
 }
 
-fn read_abandon(fields: Object<'_>) -> Result<Item<'_>, Problem> {
-    match fields.read()? {
-        AbandonFields { abandon: true } => Ok(Item::Abandon),
-        AbandonFields { abandon: false } => Err(Problem::field("abandon", "abandon: must be true, or absent")),
-    }
+fn flag<'a>(name: &'static str, is_set: bool, item: Item<'a>) -> Result<Item<'a>, Problem> {
+    is_set.then_some(item).ok_or_else(|| Problem::field(name, format!("{name}: must be true, or absent")))
+}
+
+fn read_failed(mut fields: Object<'_>) -> Result<Item<'_>, Problem> {
+    let count = take_json(&mut fields, "failed").and_then(|count| count.parse().ok());
+    let Some(count @ 1..=FAILED_MAX) = count else {
+        return Err(Problem::field("failed", format!("failed: must be a whole number from 1 to {FAILED_MAX}")));
+    };
+    fields.read().map(|EmptyRequest {}| Item::Failed(count))
 }
 
 fn read_call<'a>(mut fields: Object<'a>, attached: Option<&[u8]>) -> Result<Request<&'a str>, Problem> {
@@ -229,7 +252,9 @@ fn read_call<'a>(mut fields: Object<'a>, attached: Option<&[u8]>) -> Result<Requ
         return Err(Problem::field("attached", "attached: must be a number of bytes"));
     }
     let body = take_json(&mut fields, "body");
-    fields.take("abandon");
+    for absent in ["abandon", "drain", "failed"] {
+        fields.take(absent);
+    }
     let CallFields { method, path, key, timeout } = fields.read()?;
     request(&method.into(), &path, body, attached, key, timeout)
 }
@@ -334,6 +359,9 @@ impl Arguments<SmolStr> {
         self.key.as_ref().map_or(Ok(call), |key| call.with_key(key.as_bytes()))
     }
 }
+
+/// The message that asks a client to move to another socket.
+pub(super) const MOVE: &[u8] = br#"[{"id":null,"move":true}]"#;
 
 /// Appends an answer to a message. `has_more` says whether its call will get another.
 pub(super) fn write_answer(message: &mut BytesMut, id: Option<u64>, reply: &Reply, has_more: bool) {

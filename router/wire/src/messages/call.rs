@@ -373,6 +373,7 @@ pub fn is_urgent(op: &Op) -> bool {
             | Command::Renew { .. }
             | Command::CloseSession { .. }
             | Command::Cancel { .. }
+            | Command::Retract { .. }
             | Command::Withdraw { .. }
             | Command::Claim { .. }
             | Command::Break { .. }

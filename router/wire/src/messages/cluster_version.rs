@@ -15,7 +15,10 @@ impl Body {
         let needed = match operation(self) {
             Some(Op::Write(command)) => min_cluster_version(command),
             Some(Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. })
-                if matches!(query, Query::Values { .. } | Query::Changes { .. } | Query::Evaluate { .. }) =>
+                if matches!(
+                    query,
+                    Query::Values { .. } | Query::Changes { .. } | Query::Evaluate { .. } | Query::Waiter { .. }
+                ) =>
             {
                 ClusterVersion::LATEST
             }
@@ -42,7 +45,7 @@ pub fn min_cluster_version(command: &Command) -> ClusterVersion {
         {
             ClusterVersion::LATEST
         }
-        Command::RaiseTokens { .. } | Command::AgreeOnTime { .. } => ClusterVersion::LATEST,
+        Command::RaiseTokens { .. } | Command::AgreeOnTime { .. } | Command::Retract { .. } => ClusterVersion::LATEST,
         Command::StageRecord(_) | Command::StagePart(_) | Command::ApplyTxn(_) | Command::ProbeTxn { .. } => {
             ClusterVersion::LATEST
         }

@@ -163,6 +163,8 @@ impl Op {
             Op::Write(
                 Command::Acquire(_) | Command::Reserve(_) | Command::Convert(_) | Command::ReplaceHolder { .. },
             ) => Some(RequestKind::Acquire),
+            // A cancel belongs to the request that it takes back.
+            Op::Write(Command::Cancel { .. } | Command::Retract { .. } | Command::Withdraw { .. }) => None,
             Op::Write(command) => command.is_public().then_some(RequestKind::Write),
             Op::Read(_) | Op::Marked(_) | Op::Stale { .. } => Some(RequestKind::Read),
             Op::KeepAlive { .. } => Some(RequestKind::KeepAlive),
@@ -208,7 +210,7 @@ impl Response {
         let Response::Outcome(outcome) = self else { return Some(RequestOutcome::Served) };
         match outcome {
             Outcome::StaleEpoch { .. } => None,
-            Outcome::KeyReused => Some(RequestOutcome::ClientError),
+            Outcome::KeyReused | Outcome::Cancelled => Some(RequestOutcome::ClientError),
             Outcome::Limit(limit) | Outcome::Hindered(FailedMember { why: MemberFailure::Limit(limit), .. }) => {
                 Some(RequestOutcome::at_limit(*limit))
             }

@@ -5,6 +5,7 @@ use std::path::Path;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use tokio_rustls::TlsConnector;
 use wardlock_link::{crypto_provider, tls::Identity};
+use wardlock_process::open_files::ETCD_LOGINS;
 use wardlock_router::{
     api::GatewayInfo,
     etcd::{
@@ -101,6 +102,11 @@ fn an_etcd_client_needs_a_token_or_a_certificate_and_controls_only_its_own_locks
             let response: etcd::DeleteRangeResponse = a.call(etcd::DELETE_RANGE, &etcd::delete(&key)).await.unwrap();
             assert_eq!(response.deleted, 1);
         }
+
+        // Silent connections would keep their places for ten seconds.
+        let silent = (0..=ETCD_LOGINS.get()).map(|_| std::net::TcpStream::connect(("127.0.0.1", port)).unwrap());
+        let (_silent, began) = (Vec::from_iter(silent), std::time::Instant::now());
         assert!(ask(&connect(port, &c, true).await, etcd::GRANT, grant).await.ends_with("limit of connections"));
+        assert!(began.elapsed().as_secs() < 9, "{:?}", began.elapsed());
     });
 }

@@ -19,6 +19,9 @@ impl Machine {
             | Command::ReleaseHeld { lock_id, .. }
             | Command::Convert(Convert { lock_id, .. })
             | Command::BreakGrant { lock_id, .. } => txns.pinned(lock_id.token),
+            Command::Retract { session, request, key } => {
+                self.grant_of(*session, *request, key).and_then(|(_, token)| txns.pinned(token))
+            }
             Command::Break { key, .. } => {
                 self.locks.get(key).and_then(|lock| lock.holders().find_map(|held| txns.pinned(held.token)))
             }

@@ -170,6 +170,20 @@ fn the_holder_of_the_lock_decides_how_long_a_host_asks_again() {
 }
 
 #[test]
+fn a_run_overruns_from_the_first_due_run_that_it_blocks_until_it_ends() {
+    let mut shard = Shard::new();
+    shard.apply(Command::RaiseVersion { cluster_version: 8 });
+    let (hanging, early, due) = (shard.run(), shard.host(), shard.host());
+    assert!(is_skipped(shard.claim(early)));
+    shard.wait(10 * MINUTE);
+    assert!(!shard.record().overruns(), "the job's period may be much longer than its minimum");
+    assert_eq!((shard.claim(due), shard.give_back(due, JobLock::Held(Some(hanging)))), (Outcome::Done, Outcome::Done));
+    assert!(shard.record().overruns());
+    shard.report(hanging, RunOutcome::Succeeded);
+    assert!(!shard.record().overruns());
+}
+
+#[test]
 fn a_late_report_corrects_a_run_that_was_taken_for_lost() {
     let mut shard = Shard::new();
     let overtaken = shard.run();

@@ -240,6 +240,23 @@ impl Model {
         }
     }
 
+    /// Ends whatever the request has, and keeps a new one from running.
+    pub(crate) fn retract(&mut self, session: SessionId, request: RequestId, key: &Key) -> Outcome {
+        if self.shard_session(session).is_none() {
+            return Outcome::NotAttached;
+        }
+        self.cancel(session, request, key);
+        let own = self.holders(key).find(|held| held.session() == session && held.request.is_same(&request));
+        if let Some(token) = own.map(Holding::token) {
+            self.end(token, EndReason::Released);
+            self.serve(key);
+        }
+        if matches!(self.known(session, request), Known::New) {
+            self.keep(session, request, Kept::Cancelled);
+        }
+        Outcome::Cancelled
+    }
+
     /// Removes the request from the queue, or ends its unfetched grant.
     pub(crate) fn cancel(&mut self, session: SessionId, request: RequestId, key: &Key) -> Outcome {
         if self.cancel_part(session, request, key) {

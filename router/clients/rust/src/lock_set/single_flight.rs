@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
-use wardlock_link::random;
+use wardlock_link::{random, requests::trace};
 use wardlock_protocol::{Outcome, SessionId};
 
 use super::{AcquireSetError, AcquiredSet, LockSetRequest, SetId, SetRequestIds};
@@ -70,13 +70,16 @@ impl Client {
                     if **first != (LockSetRequest { wait: first.wait, ..request }) {
                         return Err(AcquireSetError::Refused(Outcome::KeyReused));
                     }
+                    if !first.wait.is_zero() {
+                        trace::begin_wait();
+                    }
                     sender.subscribe()
                 }
                 None => {
                     let (sender, receiver) = watch::channel(None);
                     let (request, sender) = (Arc::new(request), Arc::new(sender));
                     running.insert(key, (Arc::clone(&request), Arc::clone(&sender)));
-                    tokio::spawn(run(self.clone(), request, id, timeout, key, sender));
+                    tokio::spawn(trace::delegate(run(self.clone(), request, id, timeout, key, sender)));
                     receiver
                 }
             }

@@ -18,7 +18,7 @@ use crate::{
         request::{FOREVER, ShardReply, ShardRequest},
         unpack::{unexpected, unpack},
     },
-    session::cleanup::CleanupJob,
+    session::cleanup::{CleanupJob, retraction},
 };
 
 impl<'a> Raw<'a> {
@@ -113,10 +113,16 @@ impl<'a> Raw<'a> {
     /// Like [`Raw::cancel_acquire`], but returns when the request neither waits nor holds the lock. Once the cluster
     /// has accepted the cancel, the client completes it in the background even if this call fails or is dropped.
     ///
-    /// Returns the outcome that a retry of the request gets, such as [`Outcome::Cancelled`]. A grant in it is released.
+    /// Returns [`Outcome::Cancelled`], or the outcome that a retry of the request gets. A grant in it is released.
     pub async fn cancel_acquire_now(self, acquire: Acquire, timeout: Duration) -> Result<Outcome, Error> {
         let (session, request, key) = (acquire.session, acquire.request, acquire.key.clone());
         let deadline = tokio::time::Instant::now() + timeout.min(FOREVER);
+        if let Some(retract) = retraction(self.router(), &acquire)
+            && let outcome = self.write(retract, timeout).await?
+            && outcome != Outcome::NotAttached
+        {
+            return Ok(outcome);
+        }
         self.write(Command::Cancel { session, request, key }, timeout).await?;
         let done = self.client.inner.cleanup.run(CleanupJob::CancelAcquire { acquire: Box::new(acquire), open: None });
         tokio::time::timeout_at(deadline, done).await.unwrap_or(Err(Error::OutcomeUnknown))

@@ -147,9 +147,9 @@ impl ShardRouter {
             let now = Instant::now();
             let own_timeout = answer_timeout.min(deadline.saturating_duration_since(now));
             if tries > 0 {
-                trace::retry(now - began, false, now);
+                trace::retry(now - began);
             }
-            request.note_attempt(group.id, node, now);
+            request.note_attempt(group.id, node);
             let body = request.address(group.id, epoch, own_timeout);
             let mut reply = self.send_attempt(node, Lane::Client, body, tries > 0);
             let known = routes.map().version;

@@ -37,6 +37,11 @@ pub(super) struct Attempt {
 pub(super) type Polled = (Attempt, Option<CallResult>);
 
 impl Attempt {
+    /// Whether the node has said that the call waits in the queue of a lock.
+    pub(super) fn has_queued(&self) -> bool {
+        self.reply.has_queued()
+    }
+
     /// Returns `None` if there is no result by `deadline`. The attempt can then be polled again.
     pub(super) fn poll(&mut self, context: &Context<'_>, deadline: Option<Instant>) -> Poll<Option<CallResult>> {
         let answered = ready!(self.reply.poll_by(context, deadline));
@@ -116,7 +121,7 @@ impl ShardRouter {
         let (group, epoch) = request.target().and_then(|target| routes.resolve(target))?;
         let node = node.or_else(|| group.leader()).or_else(|| group.replicas.first().copied())?;
         let (group, is_retry) = (group.id, open.is_some());
-        request.note_attempt(group, node, began);
+        request.note_attempt(group, node);
         if let Some(earlier) = open.and_then(|open| open.take(group, node)) {
             let due = deadline.min(earlier.due.max(began + answer_timeout));
             return Some(Attempt { routes, due, ..earlier });

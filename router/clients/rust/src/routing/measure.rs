@@ -1,7 +1,7 @@
 //! The client's part in the [cluster's metrics](wardlock_link::requests).
 //!
 //! A node sees only attempts, so it cannot tell how long a retried call has taken, or whether it has failed in the end.
-//! The client measures such a call, and sends the result to a node.
+//! The client measures such a call, and sends the result to a node. So it does for a call that its caller gives up.
 
 use std::{
     pin::Pin,
@@ -9,7 +9,10 @@ use std::{
 };
 
 use tokio::time::Instant;
-use wardlock_link::{CallError, CallResult, PendingReply, requests::Measurement};
+use wardlock_link::{
+    CallError, CallResult, PendingReply,
+    requests::{Measurement, abandoned_after},
+};
 use wardlock_placement::NodeId;
 use wardlock_wire::{Body, Lane, RequestKind, RequestOutcome};
 
@@ -43,6 +46,13 @@ impl Routing {
         match is_retry || self.reporting.is_gateway.load(Relaxed) {
             true => self.dialer.call_measured(node, lane, body),
             false => self.dialer.call_borrowed(node, lane, body),
+        }
+    }
+
+    /// Reports a call whose caller has given up before any retry, if it has waited long enough to count as failed.
+    pub(crate) fn report_abandoned(&self, kind: Option<RequestKind>, began: Instant) {
+        if abandoned_after(began.elapsed(), 0) == RequestOutcome::Failed {
+            drop(self.measure(kind, None, began));
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use tokio::time::Instant;
 use wardlock_link::requests::trace;
 use wardlock_placement::{GroupId, NodeId, Order, PLACEMENT};
 use wardlock_protocol::{Command, Outcome, Query, QueryTarget, RangeEpoch, RequestId};
@@ -158,9 +157,9 @@ impl ShardRequest {
     }
 
     /// Tells the measurement of the request about an attempt.
-    pub(crate) fn note_attempt(&self, group: GroupId, node: NodeId, began: Instant) {
+    pub(crate) fn note_attempt(&self, group: GroupId, node: NodeId) {
         if let Some(op) = self.operation() {
-            trace::attempt(op, group, node, began);
+            trace::attempt(op, group, node);
         }
     }
 

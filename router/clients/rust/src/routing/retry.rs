@@ -156,6 +156,15 @@ impl Future for CallFuture<'_> {
     }
 }
 
+impl Drop for CallFuture<'_> {
+    fn drop(&mut self) {
+        if let Some(attempt) = self.first_attempt.as_ref().filter(|attempt| !attempt.has_queued()) {
+            let kind = self.request.as_ref().and_then(ShardRequest::operation).and_then(Op::request_kind);
+            self.router.report_abandoned(kind, attempt.began);
+        }
+    }
+}
+
 impl ShardRouter {
     /// Sends a request, and retries it until it is answered or `timeout` ends.
     pub(crate) fn run(&self, request: ShardRequest, timeout: Duration) -> CallFuture<'_> {
@@ -216,7 +225,10 @@ impl ShardRouter {
         let (mut next_node, mut resume_at) = (None, first_began);
         let mut first_sent: Option<BootTime> = None;
         if let Some((first, _)) = &polled {
-            request.note_attempt(first.group, first.node, first.began);
+            request.note_attempt(first.group, first.node);
+            if first.has_queued() {
+                trace::begin_wait_at(first.began);
+            }
         }
         loop {
             if polled.is_none() && resume_at > Instant::now() {
@@ -228,7 +240,7 @@ impl ShardRouter {
                     return Err(Error::OutcomeUnknown);
                 }
                 self.credentials.refresh(request.body_mut());
-                trace::retry(first_began.elapsed(), call.is_in_doubt(request), Instant::now());
+                trace::retry(first_began.elapsed());
                 let node = next_node.take();
                 match self.attempt(request, node, Instant::now(), call.deadline, answer_timeout, Some(open)) {
                     Some(attempt) => polled = Some(open.wait_with(attempt).await),

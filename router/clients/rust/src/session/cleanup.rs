@@ -18,6 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use wardlock_link::{log_queue, random};
 use wardlock_placement::GroupId;
 use wardlock_protocol::{Acquire, Command, Convert, Key, LockId, Millis, Outcome, RequestId, Reserve, SessionId};
+use wardlock_wire::min_cluster_version;
 
 use super::request_ids::{OpenRequest, RequestIds};
 use crate::{
@@ -225,10 +226,23 @@ async fn run_job(router: &ShardRouter, job: &CleanupJob) -> Result<Outcome, Erro
     }
 }
 
-/// Cancels an acquire, then repeats the *same* request without waiting. This returns a grant whose answer was lost,
-/// which is then released, and keeps a request that is still on its way from being granted later. If that request
-/// arrived in between, it queues and is cancelled again. Returns the outcome of the repeat.
+/// The command that takes back an acquire in one write, if the cluster version has it. It fails with
+/// [`Outcome::NotAttached`] if the acquire is its session's first request to the shard, and has not arrived yet.
+pub(crate) fn retraction(router: &ShardRouter, acquire: &Acquire) -> Option<Command> {
+    let retract = Command::Retract { session: acquire.session, request: acquire.request, key: acquire.key.clone() };
+    (min_cluster_version(&retract) <= router.routes().map().roster.cluster_version).then_some(retract)
+}
+
+/// Retracts an acquire. If the shard cannot do that, cancels it, then repeats the *same* request without waiting. This
+/// returns a grant whose answer was lost, which is then released, and keeps a request that is still on its way from being
+/// granted later. If that request arrived in between, it queues and is cancelled again.
 async fn cancel_acquire(router: &ShardRouter, mut acquire: Acquire) -> Result<Outcome, Error> {
+    if let Some(retract) = retraction(router, &acquire)
+        && let outcome = write(router, retract).await?
+        && outcome != Outcome::NotAttached
+    {
+        return Ok(outcome);
+    }
     let (session, request, key) = (acquire.session, acquire.request, acquire.key.clone());
     let cancel = Command::Cancel { session, request, key: key.clone() };
     write(router, cancel.clone()).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 use wardlock_client::{WatchEvent, WatchToken, internal::EventSource};
 use wardlock_protocol::Pattern;
 
@@ -30,6 +31,7 @@ struct OpenWatch<B: Backend> {
     /// When the next confirmation is due, if the client wants them.
     confirm_at: Option<Instant>,
     keep_alive: StreamKeepAlive,
+    closing: CancellationToken,
     _slot: Slot,
 }
 
@@ -47,7 +49,8 @@ impl<B: Backend> Api<B> {
         let mut events = self.backend().watch(patterns.clone(), since, call.timeout).await?;
         let (keep_alive, confirm_at) =
             (StreamKeepAlive::new(events.token()), confirms.then(|| began + CONFIRM_INTERVAL));
-        let watch = OpenWatch { api: self.clone(), patterns, events, form, began, confirm_at, keep_alive, _slot: slot };
+        let (api, closing) = (self.clone(), self.closing(call).clone());
+        let watch = OpenWatch { api, patterns, events, form, began, confirm_at, keep_alive, closing, _slot: slot };
         watch.answer(None, confirms.then_some(began)).await
     }
 }
@@ -55,6 +58,8 @@ impl<B: Backend> Api<B> {
 impl<B: Backend> OpenWatch<B> {
     /// Answers with the events that are ready. If the watch was just opened, it had every event from before `opened`.
     async fn answer(mut self, first: Option<WatchEvent>, opened: Option<Instant>) -> CallResult {
+        // The last page must be made after the socket has begun to close.
+        let is_last = self.closing.is_cancelled() || self.confirm_at.is_some() && self.began.elapsed() >= LIFETIME;
         let mut page = Page::collect(&mut self.events, first, EVENTS, self.form);
         let error = page.error.take();
         let has_all = !page.is_full && error.is_none() && !self.events.is_cut_short();
@@ -63,7 +68,7 @@ impl<B: Backend> OpenWatch<B> {
         let reply = page.reply(self.api.backend(), complete_after).await?;
         Ok(match error {
             Some(error) => reply.followed_by(Box::pin(async { Err(gap(error)) })),
-            None if self.confirm_at.is_some() && self.began.elapsed() >= LIFETIME => reply,
+            None if is_last => reply,
             None => reply.followed_by(self.next()),
         })
     }
@@ -77,6 +82,7 @@ impl<B: Backend> OpenWatch<B> {
                         return self.confirm().await;
                     }
                     first = self.events.next() => return self.answer(Some(first.map_err(gap)?), None).await,
+                    () = self.closing.cancelled() => return self.answer(None, None).await,
                     () = self.keep_alive.wait(true) => {
                         if self.keep_alive.due(Some(self.events.token())).is_some() {
                             return self.answer(None, None).await;

@@ -95,10 +95,17 @@ impl StreamKeepAlive {
     pub(crate) fn due(&mut self, token: Option<WatchToken>) -> Option<Bytes> {
         let token = token.unwrap_or_else(|| self.sent_token.clone());
         let is_due = self.at.elapsed() >= KEEP_ALIVE_INTERVAL || self.sent_token.fades_before(&token);
-        is_due.then(|| {
-            let id = format!("id: {token}\n\n");
-            self.sent(token);
-            id.into()
-        })
+        is_due.then(|| self.id(token))
+    }
+
+    /// The id to send at the end of the stream, unless the client has it already.
+    pub(crate) fn last(&mut self, token: WatchToken) -> Option<Bytes> {
+        (token != self.sent_token).then(|| self.id(token))
+    }
+
+    fn id(&mut self, token: WatchToken) -> Bytes {
+        let id = format!("id: {token}\n\n");
+        self.sent(token);
+        id.into()
     }
 }
