@@ -35,6 +35,7 @@ SHORT: list[Step] = [
 LONG: list[Step] = [
     admission.refuse_mistakes,
     admission.admit_variants,
+    rendering.set_objectives,
     rendering.nest_in_a_parent,
     rendering.store_as_rendered,
     lifecycle.keep_the_shards,

@@ -46,6 +46,16 @@ def nest_in_a_parent(k: Cluster) -> None:
     expect("its own fullnameOverride" in said, "two instances with one name are refused")
 
 
+def set_objectives(k: Cluster) -> None:
+    for name, value in [("availability", "0.9999"), ("latencyShare", "0.95"), ("latencySeconds", "0.025")]:
+        for flag in ("--set", "--set-json"):
+            rules = k.helm("template", CHART, "--set=monitoring.rules=true", f"{flag}=monitoring.{name}={value}")
+            expect(f"vector({value})" in rules, f"{flag} sets the objective {name}")
+        for wrong in ("0.0", "1.0", "99.9", "high"):
+            said = k.helm("template", CHART, f"--set=monitoring.{name}={wrong}", fails=True)
+            expect(name in said, f"{wrong} is refused as {name}: {said}")
+
+
 def _render(k: Cluster, chart: Path, values: Json) -> list[Json]:
     manifest = k.helm("template", "shop", chart, "--values=-", stdin=json.dumps(values))
     # An empty patch converts YAML to JSON, and keeps empty fields.

@@ -7,8 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Connections to the probe port.
 pub const PROBES: Cap = Cap(256);
-/// Connections for DNS over TCP.
-pub const DNS: Cap = Cap(128);
+/// Connections for DNS over TCP. Each resolver keeps one open.
+pub const DNS: Cap = Cap(1_024);
 /// Redis connections that have no slot of the gateway: they have not logged in yet, or are being refused.
 pub const REDIS_LOGINS: Cap = Cap(256);
 /// The same for etcd connections.
@@ -94,7 +94,7 @@ mod tests {
     fn the_gateway_gets_most_files() {
         let (node, dev) = (Beside { nodes: 1, webhooks: true }, Beside { nodes: 3, webhooks: false });
         assert!(node.leaves(65_536) > 50_000);
-        assert!(dev.leaves(20_000) > 17_000);
+        assert!(dev.leaves(20_000) > 16_500);
         assert!((620..1_024 - 250).contains(&node.leaves(1_024)), "{}", node.leaves(1_024));
         assert_eq!(dev.leaves(64), 0);
     }

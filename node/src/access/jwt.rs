@@ -7,6 +7,7 @@
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
 use wardlock_protocol::{Name, WallMs, limits};
 use wardlock_wire::Refusal;
 
@@ -39,7 +40,9 @@ pub struct PublicKey {
     id: Option<String>,
     /// The only algorithm that it may be used with, if its set says so.
     algorithm: Option<String>,
-    /// The reason why it is left out, for a key of another type or use.
+    /// Whether its `key_ops`, if it has any, include `verify`.
+    may_verify: bool,
+    /// The reason why it is left out, for an incomplete key, or one of another type or use.
     numbers: Result<Numbers, String>,
 }
 
@@ -53,7 +56,7 @@ enum Numbers {
 
 #[derive(Deserialize)]
 struct KeySet {
-    keys: Vec<Jwk>,
+    keys: Vec<Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -68,8 +71,6 @@ struct Jwk {
     e: String,
     x: String,
     y: String,
-    d: Option<String>,
-    k: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -95,39 +96,53 @@ enum Audience {
     Many(Vec<String>),
 }
 
-/// Reads a key set. Keys of other types and uses are no error, as RFC 7517 says, and verify nothing.
+/// Reads a key set. Incomplete keys, and those of other types and uses, are no error (RFC 7517, section 5), and verify
+/// nothing.
 pub(crate) fn keys(text: &str) -> Result<Vec<PublicKey>, String> {
     let set: KeySet = serde_json::from_str(text).map_err(|error| format!("it is not a JSON Web Key Set: {error}"))?;
-    if set.keys.iter().any(|key| key.d.is_some() || key.k.is_some()) {
+    if set.keys.iter().any(|key| !key["d"].is_null() || !key["k"].is_null()) {
         return Err("it has a private key; give only the public ones".to_owned());
     }
-    let number = |text: &str| {
+    Ok(set.keys.iter().map(public_key).collect())
+}
+
+fn public_key(json: &Value) -> PublicKey {
+    let operations = &json["key_ops"];
+    let may_verify =
+        operations.is_null() || operations.as_array().is_some_and(|all| all.iter().any(|op| op == "verify"));
+    match Jwk::deserialize(json) {
+        Ok(key) => PublicKey { numbers: numbers(&key), id: key.kid, algorithm: key.alg, may_verify },
+        Err(_) => {
+            let (id, why) = (json["kid"].as_str().map(str::to_owned), "one of its members is not a string".to_owned());
+            PublicKey { numbers: Err(why), id, algorithm: None, may_verify }
+        }
+    }
+}
+
+fn numbers(key: &Jwk) -> Result<Numbers, String> {
+    let number = |member: &str, text: &str| {
         let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok().filter(|bytes| !bytes.is_empty());
-        bytes.ok_or("a number of a key is missing or not in base64url")
+        bytes.ok_or_else(|| format!("its member {member} is missing or not in base64url"))
     };
     // Some issuers put a zero before a number, which ring refuses.
     let shortest = |bytes: Vec<u8>| bytes.into_iter().skip_while(|byte| *byte == 0).collect();
-    let mut keys = Vec::new();
-    for key in set.keys {
-        let purpose = key.r#use.as_deref().unwrap_or("sig");
-        let point = || Ok::<_, &str>([vec![4], number(&key.x)?, number(&key.y)?].concat());
-        let numbers = match (key.kty.as_str(), key.crv.as_str()) {
-            // SPIFFE marks its keys for JWTs in its own way.
-            _ if !["sig", "jwt-svid"].contains(&purpose) => {
-                Err(format!("its use is {}, not \"sig\" or \"jwt-svid\"", quoted(purpose)))
-            }
-            ("RSA", _) => {
-                Ok(Numbers::Rsa(RsaPublicKeyComponents { n: shortest(number(&key.n)?), e: shortest(number(&key.e)?) }))
-            }
-            ("EC", "P-256") => Ok(Numbers::P256(point()?)),
-            ("EC", "P-384") => Ok(Numbers::P384(point()?)),
-            ("OKP", "Ed25519") => Ok(Numbers::Ed25519(number(&key.x)?)),
-            ("EC" | "OKP", curve) => Err(format!("its curve is {}, not P-256, P-384 or Ed25519", quoted(curve))),
-            (other, _) => Err(format!("its type is {}, not RSA, EC or OKP", quoted(other))),
-        };
-        keys.push(PublicKey { id: key.kid, algorithm: key.alg, numbers });
+    let purpose = key.r#use.as_deref().unwrap_or("sig");
+    let point = || Ok::<_, String>([vec![4], number("x", &key.x)?, number("y", &key.y)?].concat());
+    match (key.kty.as_str(), key.crv.as_str()) {
+        // SPIFFE marks its keys for JWTs in its own way.
+        _ if !["sig", "jwt-svid"].contains(&purpose) => {
+            Err(format!("its use is {}, not \"sig\" or \"jwt-svid\"", quoted(purpose)))
+        }
+        ("RSA", _) => {
+            let (n, e) = (shortest(number("n", &key.n)?), shortest(number("e", &key.e)?));
+            Ok(Numbers::Rsa(RsaPublicKeyComponents { n, e }))
+        }
+        ("EC", "P-256") => Ok(Numbers::P256(point()?)),
+        ("EC", "P-384") => Ok(Numbers::P384(point()?)),
+        ("OKP", "Ed25519") => Ok(Numbers::Ed25519(number("x", &key.x)?)),
+        ("EC" | "OKP", curve) => Err(format!("its curve is {}, not P-256, P-384 or Ed25519", quoted(curve))),
+        (other, _) => Err(format!("its type is {}, not RSA, EC or OKP", quoted(other))),
     }
-    Ok(keys)
 }
 
 /// Quotes a text that a stranger may have written.
@@ -145,6 +160,7 @@ impl PublicKey {
     pub fn fault(&self) -> Option<String> {
         let why = match (&self.numbers, &self.algorithm) {
             (Err(why), _) => why.clone(),
+            _ if !self.may_verify => "its key_ops lack \"verify\"".to_owned(),
             (Ok(Numbers::Rsa(key)), _) if !(2048..=8192).contains(&(8 * key.n.len())) => {
                 format!("it has {} bits, and RSA needs 2048 to 8192", 8 * key.n.len())
             }
@@ -166,7 +182,10 @@ impl PublicKey {
 
     fn has_signed(&self, header: &Header, message: &[u8], signed: &[u8]) -> bool {
         let Ok(numbers) = &self.numbers else { return false };
-        if !self.is_named_by(header) || self.algorithm.as_ref().is_some_and(|only| *only != header.alg) {
+        if !self.may_verify
+            || !self.is_named_by(header)
+            || self.algorithm.as_ref().is_some_and(|only| *only != header.alg)
+        {
             return false;
         }
         let by_curve = |algorithm: &'static dyn signature::VerificationAlgorithm, key| {

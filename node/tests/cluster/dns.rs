@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use wardlock_client::Client;
 use wardlock_protocol::{Command, Health, InstanceSpec, Key, Metadata, Name, Outcome, Register, SessionId};
 use wardlock_router::dns::{
-    Zone,
+    CachingDirectory, Zone,
     answer::{Over, answer},
 };
 
@@ -40,12 +40,12 @@ async fn register(client: &Client, session: SessionId, id: usize) {
 }
 
 /// Returns the data of the answers, sorted, and whether the name exists.
-async fn dig(client: &Client, name: &str, kind: RecordType) -> (Vec<String>, bool) {
+pub(crate) async fn dig(directory: &CachingDirectory, name: &str, kind: RecordType) -> (Vec<String>, bool) {
     let mut message = Message::new(1, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(DnsName::from_ascii(name).expect("a name"), kind));
     let zone = Zone::new("wardlock", 0).expect("a zone");
     let bytes = message.to_vec().expect("it encodes");
-    let reply = answer(&zone, client, &bytes, Over::Tcp).await.expect("an answer");
+    let reply = answer(&zone, directory, &bytes, Over::Tcp).await.expect("an answer");
     let reply = Message::from_vec(&reply).expect("it decodes");
     let mut found: Vec<String> = reply.answers.iter().map(|record| record.data.to_string()).collect();
     found.sort_unstable();
@@ -60,21 +60,22 @@ fn a_dead_instance_disappears_within_a_second_after_its_ttl() {
         let (living, dying) = (open_session(&client, 600_000).await, open_session(&client, TTL_MS).await);
         register(&client, living, 1).await;
         register(&client, dying, 2).await;
+        let directory = CachingDirectory::new(client.clone());
         let died = Instant::now();
         tokio::time::sleep(Duration::from_millis(600)).await;
-        let (all, _) = dig(&client, "payments.service.wardlock.", RecordType::SRV).await;
+        let (all, _) = dig(&directory, "payments.service.wardlock.", RecordType::SRV).await;
         let srv = |id: usize| format!("0 10 800{id} i-{id}.payments.service.wardlock.");
         assert_eq!(all, [srv(1), srv(2)]);
-        assert_eq!(dig(&client, "payments.service.wardlock.", RecordType::A).await.0, ["10.0.0.1", "10.0.0.2"]);
-        assert_eq!(dig(&client, "i-2.payments.service.wardlock.", RecordType::A).await.0, ["10.0.0.2"]);
-        assert!(!dig(&client, "i-3.payments.service.wardlock.", RecordType::A).await.1);
-        assert!(!dig(&client, "nobody.service.wardlock.", RecordType::SRV).await.1);
-        while dig(&client, "i-2.payments.service.wardlock.", RecordType::A).await.1 {
+        assert_eq!(dig(&directory, "payments.service.wardlock.", RecordType::A).await.0, ["10.0.0.1", "10.0.0.2"]);
+        assert_eq!(dig(&directory, "i-2.payments.service.wardlock.", RecordType::A).await.0, ["10.0.0.2"]);
+        assert!(!dig(&directory, "i-3.payments.service.wardlock.", RecordType::A).await.1);
+        assert!(!dig(&directory, "nobody.service.wardlock.", RecordType::SRV).await.1);
+        while dig(&directory, "i-2.payments.service.wardlock.", RecordType::A).await.1 {
             assert!(died.elapsed() < Duration::from_millis(TTL_MS + 1_000), "{:?} after it died", died.elapsed());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert!(died.elapsed() >= Duration::from_millis(TTL_MS - 100), "gone after {:?}", died.elapsed());
         tokio::time::sleep(Duration::from_millis(600)).await;
-        assert_eq!(dig(&client, "payments.service.wardlock.", RecordType::SRV).await.0, [srv(1)]);
+        assert_eq!(dig(&directory, "payments.service.wardlock.", RecordType::SRV).await.0, [srv(1)]);
     });
 }

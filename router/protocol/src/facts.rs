@@ -286,7 +286,9 @@ impl Command {
             Command::Proclaim { key, value, .. } => fields::proclaim(key, value),
             Command::BreakDeadlock(ask) => fields::break_deadlock(ask),
             Command::Configure(ask) => fields::configure(ask),
-            Command::Register(ask) | Command::StoreInstance(ask) => fields::register(ask),
+            Command::Register(ask) | Command::StoreInstance(ask) => {
+                fields::register(ask) && InstanceHost::parse(&ask.spec.address).is_ok()
+            }
             Command::Deregister { key, instance, .. } | Command::ReportHealth { key, instance, .. } => {
                 fields::id(key, instance)
             }

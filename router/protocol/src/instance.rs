@@ -50,14 +50,6 @@ pub struct InstanceSpec {
     pub metadata: Metadata,
 }
 
-impl InstanceSpec {
-    /// Whether a text can be an instance's address: an IP address, or a host name (letters, digits, hyphens and
-    /// underscores, between dots).
-    pub fn is_address(text: &str) -> bool {
-        address(text)
-    }
-}
-
 /// The number of instances by their health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ByHealth {
@@ -99,7 +91,7 @@ impl ByHealth {
     }
 }
 
-/// An IP address, or a host name: letters, digits, hyphens and underscores, between dots.
+/// Whether a shard can store an address. A new registration also needs an [`InstanceHost`](crate::InstanceHost).
 pub(crate) fn address(text: &str) -> bool {
     let part = |part: &str| {
         (1..=63).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))

@@ -13,6 +13,7 @@ mod commands;
 mod event;
 mod facts;
 pub mod fields;
+mod host;
 mod ids;
 mod instance;
 pub mod keyed;
@@ -32,6 +33,7 @@ pub use commands::{
 };
 pub use event::*;
 pub use facts::{CommandFacts, QueryTarget};
+pub use host::{AddressError, InstanceHost};
 pub use ids::*;
 pub use instance::*;
 pub use keyed::{KEY_RECORD, keyed_request};

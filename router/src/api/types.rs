@@ -19,7 +19,7 @@ use utoipa::openapi::{KnownFormat, RefOr, Schema, SchemaFormat};
 use wardlock_protocol as machine;
 use wardlock_protocol::{
     EndReason::{Broken, Converted, LeaseExpired, Released, SessionClosed, SessionExpired, Unfetched},
-    Health, HierarchyMode, InstanceSpec, Millis, limits,
+    Health, HierarchyMode, InstanceHost, Millis, limits,
 };
 use wardlock_wire::Heat;
 
@@ -296,10 +296,7 @@ pub(crate) enum Encoding {
 
 newtype! {
     /// The address of an instance.
-    Address(String) = parsed(|text| match InstanceSpec::is_address(text) {
-        true => Ok(text.to_owned()),
-        false => Err("must be a host name or an IP address, without a port".to_owned()),
-    })
+    Address(String) = parsed(|text| InstanceHost::parse(text).map(|_| text.to_owned()).map_err(|why| why.to_string()))
 }
 
 /// JSON as it was written. A [`Value`] would round large numbers, sort keys and drop duplicates.

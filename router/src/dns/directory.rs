@@ -1,170 +1,129 @@
-//! The cluster as a source of services, by stale reads of limited age.
-//!
-//! Each query reads up to [`INSTANCES`] instances from any replica. If the service has more, a plain [`Client`] reads them
-//! all, whereas [`CachingDirectory`] keeps them and reads only their changes.
+//! The cluster as a source of services. All queries for a service share one read in each [`REFRESH_INTERVAL`].
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use wardlock_client::{Client, Endpoint, Error, ServiceWatch, WatchError, internal::current_endpoints};
-use wardlock_link::random;
-use wardlock_protocol::{Answer, InstanceView, Key, Name, Query};
+use wardlock_client::{Client, Error};
+use wardlock_protocol::{Answer, Name, Query, limits};
 
-use super::{Directory, INSTANCES, InstanceRecord, MAX_AGE, TIMEOUT};
+use super::{
+    Directory, REFRESH_INTERVAL, Service, TIMEOUT,
+    hosts::Hosts,
+    labels::Aliases,
+    recent::Recent,
+    source::{Source, read_recent, unexpected},
+};
 
-/// How long queries share one update of a large service. This limits the reads that only a leader can answer.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
-/// The time without a query after which a large service may be evicted.
-const EVICT_AFTER: Duration = Duration::from_secs(60);
+/// The time without a query after which a service is forgotten.
+const MAX_IDLE: Duration = Duration::from_secs(60);
 
-impl Directory for Client {
-    async fn service(&self, service: Name) -> Result<Option<Vec<InstanceRecord>>, Error> {
-        let read_all = async {
-            let all = Client::service(self, service.as_str()).healthy().timeout(TIMEOUT).list().await?;
-            Ok(all.into_iter().map(InstanceRecord::from).collect())
-        };
-        healthy_instances(self, &service, read_all).await
-    }
-
-    async fn instance(&self, service: Name, instance: Name) -> Result<Option<InstanceRecord>, Error> {
-        let query = Query::Instance { key: Key::service(service), instance };
-        let Answer::Instance(found) = read_recent(self, query).await? else { return Err(unexpected()) };
-        Ok(found.map(InstanceRecord::from))
-    }
-}
-
-/// A directory in which a query costs the cluster no more for a large service than for a small one.
+/// A directory whose cost to the cluster depends neither on the number of queries for a service nor on its size.
 pub struct CachingDirectory {
     client: Client,
-    /// The large services, each with the time of its last query.
-    services: Mutex<BTreeMap<Name, (Instant, SharedService)>>,
+    /// The labels that stand for a service. One query updates an entry while the others wait.
+    labels: Mutex<Recent<Arc<tokio::sync::Mutex<Entry>>>>,
+    /// The aliases of all services, with the time of their expiry.
+    aliases: tokio::sync::Mutex<Option<(Aliases, Instant)>>,
+    hosts: Hosts,
 }
 
-/// One query updates the service while the others wait.
-type SharedService = Arc<tokio::sync::Mutex<Option<CachedService>>>;
-
-struct CachedService {
-    watch: ServiceWatch,
-    instances: Vec<InstanceRecord>,
-    /// The instances have every change that was complete at this time.
-    complete_at: Option<Instant>,
+/// What a label stands for.
+struct Entry {
+    /// The service whose name is the label.
+    own: Source,
+    /// Whether the rules hide that service. Asking again and again would fill the audit log.
+    is_own_denied: bool,
+    /// The service that has the label as an alias.
+    aliased: Option<Source>,
+    /// The last service that was found, and the time at which its read began.
+    found: Option<(Arc<Service>, Instant)>,
 }
 
 impl CachingDirectory {
     /// Creates a directory that reads through `client`.
     pub fn new(client: Client) -> CachingDirectory {
-        CachingDirectory { client, services: Mutex::default() }
+        let labels = Mutex::new(Recent::new(MAX_IDLE));
+        CachingDirectory { client, labels, aliases: tokio::sync::Mutex::default(), hosts: Hosts::new() }
     }
 
-    async fn read_cached(&self, service: &Name) -> Result<Vec<InstanceRecord>, WatchError> {
+    async fn look_up(&self, label: &Name) -> Result<Option<Arc<Service>>, Error> {
         let asked = Instant::now();
-        let shared = self.entry(service, asked);
-        let mut slot = shared.lock().await;
-        let cached = match &mut *slot {
-            Some(cached) => cached,
-            None => {
-                let watch = self.client.service(service.as_str()).timeout(TIMEOUT).watch().await?;
-                slot.insert(CachedService { watch, instances: Vec::new(), complete_at: None })
-            }
+        let new = || {
+            let own = Source::new(label.clone(), label.clone());
+            Arc::new(Entry { own, is_own_denied: false, aliased: None, found: None }.into())
         };
-        if cached.complete_at.is_none_or(|at| at + REFRESH_INTERVAL < asked) {
-            let began = Instant::now();
-            cached.instances = current_endpoints(&mut cached.watch).await?.into_iter().map(record_of).collect();
-            cached.complete_at = Some(began);
+        let shared = Arc::clone(self.labels.lock().entry(label.as_str(), asked, new));
+        let mut entry = shared.lock().await;
+        if let Some((service, _)) = entry.found.as_ref().filter(|(_, began)| asked <= *began + REFRESH_INTERVAL) {
+            return Ok(Some(Arc::clone(service)));
         }
-        Ok(cached.instances.clone())
+        // Queries for names that do not exist must not fill the memory, so a label stays only once it has been found.
+        let began = Instant::now();
+        let read = timeout(TIMEOUT.saturating_sub(began - asked), self.read(label, &mut entry, asked)).await;
+        let found = read.unwrap_or(Err(Error::TooStale));
+        if let Ok(service) = &found {
+            entry.found = service.clone().map(|service| (service, began));
+        }
+        if entry.found.is_none() {
+            self.labels.lock().remove(label.as_str());
+        }
+        found
     }
 
-    fn entry(&self, service: &Name, now: Instant) -> SharedService {
-        let mut services = self.services.lock();
-        if !services.contains_key(service) {
-            services.retain(|_, (queried, _)| now < *queried + EVICT_AFTER);
+    async fn read(&self, label: &Name, entry: &mut Entry, asked: Instant) -> Result<Option<Arc<Service>>, Error> {
+        let mut absent = Ok(None);
+        if entry.aliased.is_none() || !entry.is_own_denied {
+            match entry.own.read(&self.client).await {
+                Ok(None) => {}
+                // The rules may allow `search/*` and nothing else.
+                Err(error) if error.is_access_error() => (entry.is_own_denied, absent) = (true, Err(error)),
+                found => return found,
+            }
         }
-        let (queried, shared) = services.entry(service.clone()).or_insert_with(|| (now, Arc::default()));
-        *queried = now;
-        Arc::clone(shared)
+        if let Some(aliased) = &mut entry.aliased
+            && let Some(service) = aliased.read(&self.client).await?
+        {
+            return Ok(Some(service));
+        }
+        entry.aliased = self.find_alias(label, asked).await?.map(|name| Source::new(name, label.clone()));
+        match &mut entry.aliased {
+            Some(aliased) => aliased.read(&self.client).await,
+            None => absent,
+        }
+    }
+
+    /// Returns the service that has a label as its alias.
+    async fn find_alias(&self, label: &Name, asked: Instant) -> Result<Option<Name>, Error> {
+        let mut slot = self.aliases.lock().await;
+        let (aliases, _) = match &mut *slot {
+            Some(listed) if asked <= listed.1 => listed,
+            slot => slot.insert(self.list_aliases().await?),
+        };
+        Ok(aliases.find(label.as_str()).and_then(|name| Name::new(name).ok()))
+    }
+
+    /// Reads the names of all services. The more pages they take, the longer they last, which bounds the load.
+    async fn list_aliases(&self) -> Result<(Aliases, Instant), Error> {
+        let (mut aliases, mut expires, mut after) = (Aliases::default(), Instant::now(), None);
+        loop {
+            let query = Query::Services { prefix: String::new(), after, limit: limits::PAGE as u32 };
+            let Answer::Services(page) = read_recent(&self.client, query).await? else { return Err(unexpected()) };
+            page.iter().for_each(|view| aliases.add(view.service.as_str()));
+            expires += REFRESH_INTERVAL;
+            let Some(last) = page.get(limits::PAGE - 1) else { return Ok((aliases, expires)) };
+            after = Some(last.service.to_string());
+        }
     }
 }
 
 impl Directory for CachingDirectory {
-    async fn service(&self, service: Name) -> Result<Option<Vec<InstanceRecord>>, Error> {
-        let read_all = async {
-            match timeout(TIMEOUT, self.read_cached(&service)).await {
-                Ok(Ok(instances)) => Ok(instances),
-                Ok(Err(WatchError::Cluster(error))) => Err(error),
-                Ok(Err(_)) | Err(_) => Err(Error::TooStale),
-            }
-        };
-        healthy_instances(&self.client, &service, read_all).await
+    async fn service(&self, label: &str) -> Result<Option<Arc<Service>>, Error> {
+        let Ok(label) = Name::new(label) else { return Ok(None) };
+        self.look_up(&label).await
     }
 
-    async fn instance(&self, service: Name, instance: Name) -> Result<Option<InstanceRecord>, Error> {
-        self.client.instance(service, instance).await
-    }
-}
-
-/// Implements [`Directory::service`]. `read_all` runs only for a large service.
-async fn healthy_instances(
-    client: &Client,
-    service: &Name,
-    read_all: impl Future<Output = Result<Vec<InstanceRecord>, Error>>,
-) -> Result<Option<Vec<InstanceRecord>>, Error> {
-    let query =
-        Query::Service { key: Key::service(service.clone()), healthy: true, tag: None, after: None, limit: INSTANCES };
-    let Answer::Service(page) = read_recent(client, query).await? else { return Err(unexpected()) };
-    let mut instances =
-        if page.more { read_all.await? } else { page.instances.into_iter().map(InstanceRecord::from).collect() };
-    shuffle_by_weight(&mut instances, random::any);
-    Ok((page.total > 0).then_some(instances))
-}
-
-/// Orders instances so that each comes first in proportion to its weight, and those of weight 0 come last. `uniform`
-/// returns random numbers from 0 to 1.
-fn shuffle_by_weight(instances: &mut [InstanceRecord], mut uniform: impl FnMut() -> f64) {
-    instances.sort_by_cached_key(|instance| {
-        // The least of several exponentially distributed numbers is each one in proportion to its rate.
-        let draw = uniform().ln().abs() / f64::from(instance.weight.max(1));
-        // Positive floats have the order of their bits.
-        (instance.weight == 0, draw.to_bits())
-    });
-}
-
-async fn read_recent(client: &Client, query: Query) -> Result<Answer, Error> {
-    client.raw().read_stale(query, Some(MAX_AGE), TIMEOUT).await.map(|(answer, _)| answer)
-}
-
-impl From<InstanceView> for InstanceRecord {
-    fn from(view: InstanceView) -> InstanceRecord {
-        let (instance, spec) = (view.instance.as_str().to_owned(), view.spec);
-        InstanceRecord { instance, address: spec.address, port: spec.port, weight: spec.weight }
-    }
-}
-
-fn record_of(endpoint: Endpoint) -> InstanceRecord {
-    let Endpoint { instance, address, port, weight, .. } = endpoint;
-    InstanceRecord { instance: instance.as_str().to_owned(), address, port, weight }
-}
-
-fn unexpected() -> Error {
-    Error::Malformed("unexpected response from a node: the answer to another query".into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_instance_comes_first_in_proportion_to_its_weight() {
-        random::seed(1);
-        let instance = |weight| InstanceRecord { instance: String::new(), address: String::new(), port: 1, weight };
-        let mut instances = [0, 1, 3].map(instance);
-        let mut heavy_first = 0;
-        for _ in 0..4_000 {
-            shuffle_by_weight(&mut instances, random::any);
-            heavy_first += usize::from(instances[0].weight == 3);
-            assert_eq!(instances[2].weight, 0);
-        }
-        assert!((2_850..3_150).contains(&heavy_first), "{heavy_first}");
+    async fn host(&self, name: &str) -> Vec<IpAddr> {
+        self.hosts.addresses(name).await
     }
 }

@@ -1,60 +1,52 @@
-//! Parses a query. Invalid ones are refused before anything is allocated for them.
+//! Parses a query, and begins its response. Invalid ones are refused before anything is allocated for them.
 
-use hickory_proto::op::{Edns, Message, OpCode, Query, ResponseCode};
+use hickory_proto::{
+    op::{Edns, Header, Message, MessageType, Metadata, OpCode, ResponseCode},
+    serialize::binary::BinDecodable,
+};
 
-/// The length of a message's header.
-const HEADER: usize = 12;
-/// The most additional records: that of EDNS, and a few more.
-const ADDITIONAL: u16 = 4;
+/// Maximum number of records in a query: that of EDNS, and a few more.
+const RECORDS: usize = 4;
 /// The supported version of EDNS.
 const EDNS: u8 = 0;
+/// The size of a query that this server announces to accept: packets of this size are not fragmented.
+const ANNOUNCED_BYTES: u16 = 1_232;
 
 /// A parsed message.
-pub(super) enum ParsedQuery {
-    /// Not a query: a response, which must not be answered, or less than a header.
-    Nothing,
-    /// An invalid query, with its error response.
-    Wrong(Box<Message>),
-    /// A query for one name.
-    Question(Box<Question>),
-}
-
-/// A query for one name.
 pub(super) struct Question {
-    pub(super) id: u16,
-    pub(super) recursion_desired: bool,
-    pub(super) query: Query,
-    /// The largest answer that the client accepts over UDP; `None` without EDNS.
-    pub(super) payload: Option<u16>,
+    /// The response without records. Unless it has an error code, it has exactly one query.
+    pub(super) response: Message,
+    /// The largest answer that the client accepts over UDP.
+    pub(super) payload: u16,
 }
 
-/// Parses a message.
-pub(super) fn parse(bytes: &[u8]) -> ParsedQuery {
-    if bytes.len() < HEADER || bytes[2] & 0x80 != 0 {
-        return ParsedQuery::Nothing;
+/// Returns `None` for a response, which must not be answered, and for less than a header.
+pub(super) fn parse(bytes: &[u8]) -> Option<Question> {
+    let Header { metadata, counts } = Header::from_bytes(bytes).ok()?;
+    if metadata.message_type == MessageType::Response {
+        return None;
     }
-    let word = |at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
-    let (id, op_code) = (word(0), OpCode::from_u8((bytes[2] >> 3) & 0xf));
-    let wrong = |code| ParsedQuery::Wrong(Box::new(Message::error_msg(id, op_code, code)));
-    if op_code != OpCode::Query {
-        return wrong(ResponseCode::NotImp);
+    // The counts come first, because the library allocates for as many records as the message claims.
+    let records: usize = [counts.answers, counts.authorities, counts.additionals].map(usize::from).iter().sum();
+    let request = (counts.queries <= 1 && records <= RECORDS).then(|| Message::from_vec(bytes).ok()).flatten();
+
+    let mut response = Message::response(metadata.id, metadata.op_code);
+    response.metadata = Metadata::response_from_request(&metadata);
+    response.metadata.response_code = match &request {
+        Some(request) if request.version() > EDNS => ResponseCode::BADVERS,
+        _ if metadata.op_code != OpCode::Query => ResponseCode::NotImp,
+        Some(_) if (counts.queries, counts.answers, counts.authorities) == (1, 0, 0) => ResponseCode::NoError,
+        _ => ResponseCode::FormErr,
+    };
+    let payload = request.as_ref().map_or(0, Message::max_payload);
+    if let Some(request) = request {
+        // Even an error has the question and EDNS (RFC 6891, section 7), and repeats the DO bit (RFC 3225, section 3).
+        response.queries = request.queries;
+        response.edns = request.edns.map(|asked| {
+            let mut edns = Edns::new();
+            edns.set_max_payload(ANNOUNCED_BYTES).set_dnssec_ok(asked.flags().dnssec_ok);
+            edns
+        });
     }
-    // Check the counts first, because the library allocates for as many records as the message claims.
-    let [questions, answers, authorities, additionals] = [4, 6, 8, 10].map(word);
-    if questions != 1 || answers != 0 || authorities != 0 || additionals > ADDITIONAL {
-        return wrong(ResponseCode::FormErr);
-    }
-    let Ok(mut message) = Message::from_vec(bytes) else { return wrong(ResponseCode::FormErr) };
-    let Some(query) = message.queries.pop() else { return wrong(ResponseCode::FormErr) };
-    if message.version() > EDNS {
-        let mut answer = Message::error_msg(id, op_code, ResponseCode::BADVERS);
-        answer.set_edns(Edns::new());
-        return ParsedQuery::Wrong(Box::new(answer));
-    }
-    ParsedQuery::Question(Box::new(Question {
-        id,
-        recursion_desired: message.metadata.recursion_desired,
-        query,
-        payload: message.edns.as_ref().map(|_| message.max_payload()),
-    }))
+    Some(Question { response, payload })
 }

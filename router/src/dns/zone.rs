@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::rr::Name;
 
-use super::InstanceRecord;
+use super::labels::is_plain;
 
 const SERVICE: &str = "service";
 const ADDRESS: &str = "addr";
@@ -41,7 +41,7 @@ pub(super) enum NameKind {
     Apex,
     /// A name without records that has names below it.
     Branch,
-    /// A service.
+    /// A service, by its label in lower case.
     Service(String),
     /// An instance of a service.
     Instance { service: String, instance: String },
@@ -91,6 +91,8 @@ impl Zone {
         match *labels.as_slice() {
             [] => NameKind::Apex,
             [SERVICE | ADDRESS] => NameKind::Branch,
+            // A resolver that asks label by label takes NXDOMAIN to mean that there are no names below (RFC 8020).
+            [protocol, SERVICE] if is_protocol(protocol) => NameKind::Branch,
             [service, SERVICE] => NameKind::Service(service.to_owned()),
             [service, protocol, SERVICE] if is_protocol(protocol) && service.starts_with('_') => {
                 NameKind::Service(service[1..].to_owned())
@@ -103,32 +105,30 @@ impl Zone {
         }
     }
 
-    /// Returns the target of an instance's SRV record, and its address if it is registered with one.
-    pub(super) fn target(&self, service: &str, found: &InstanceRecord) -> Option<(Name, Option<IpAddr>)> {
-        let Ok(address) = found.address.parse::<IpAddr>() else {
-            let mut host = Name::from_ascii(&found.address).ok()?;
-            host.set_fqdn(true);
-            return Some((host, None));
-        };
-        let own = label_of(found.instance.as_bytes()).filter(|label| *label == found.instance);
-        let hex = address_label(address);
-        let labels = match &own {
-            Some(instance) => vec![instance.as_str(), service, SERVICE],
-            None => vec![hex.as_str(), ADDRESS],
-        };
-        let labels = labels.into_iter().chain(self.labels.iter().map(String::as_str));
-        Some((Name::from_labels(labels.map(str::as_bytes)).ok()?, Some(address)))
+    /// Whether a name is that of the service with this label, or of one of its instances.
+    pub(super) fn is_in_service(&self, name: &Name, label: &str) -> bool {
+        matches!(self.meaning(name), NameKind::Service(service) | NameKind::Instance { service, .. } if service == label)
     }
 
-    /// Returns a name directly below the zone.
-    pub(super) fn child(&self, label: &str) -> Option<Name> {
-        let labels = [label].into_iter().chain(self.labels.iter().map(String::as_str));
+    /// Returns the name of an instance, if it is a valid host name. One other target would make Go fail the whole lookup.
+    pub(super) fn instance_name(&self, service: &str, instance: &str) -> Option<Name> {
+        (is_plain(service) && is_plain(instance)).then(|| self.child(&[instance, service, SERVICE]))?
+    }
+
+    /// Returns the name that stands for an address.
+    pub(super) fn address_name(&self, address: IpAddr) -> Option<Name> {
+        self.child(&[&address_label(address), ADDRESS])
+    }
+
+    /// Returns a name below the zone.
+    pub(super) fn child(&self, labels: &[&str]) -> Option<Name> {
+        let labels = labels.iter().copied().chain(self.labels.iter().map(String::as_str));
         Name::from_labels(labels.map(str::as_bytes)).ok()
     }
 }
 
 /// Whether the label is a protocol by which RFC 2782 names services.
-pub(super) fn is_protocol(label: &str) -> bool {
+fn is_protocol(label: &str) -> bool {
     matches!(label, "_tcp" | "_udp")
 }
 
@@ -138,7 +138,7 @@ fn is_label(label: &[u8]) -> bool {
 
 /// Returns a label in lower case if it can name a registered service or instance.
 fn label_of(label: &[u8]) -> Option<String> {
-    is_label(label).then(|| String::from_utf8_lossy(label).to_ascii_lowercase())
+    str::from_utf8(label).ok().map(str::to_ascii_lowercase)
 }
 
 /// Writes an address as a label: its bytes in hexadecimal.
@@ -191,27 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn labels_with_invalid_bytes_do_not_exist() {
+    fn a_label_can_be_any_string() {
         let zone = Zone::new("wardlock", 1).expect("a zone");
-        for label in [&b"a.b"[..], b"a b", b"\xff", b"a\0b", b"*"] {
-            let name = Name::from_labels([label, b"service", b"wardlock"]).expect("DNS carries any bytes");
-            assert_eq!(zone.meaning(&name), NameKind::Nothing, "{label:?}");
-        }
-    }
-
-    #[test]
-    fn every_instance_has_a_target_that_resolves() {
-        let zone = Zone::new("wardlock", 0).expect("a zone");
-        let target = |instance: &str, address: &str| {
-            let found = InstanceRecord { instance: instance.into(), address: address.into(), port: 1, weight: 1 };
-            zone.target("payments", &found).map(|(name, at)| (name.to_ascii(), at))
-        };
-        let at = Some(IpAddr::from([10, 0, 0, 1]));
-        assert_eq!(target("i-1", "10.0.0.1"), Some(("i-1.payments.service.wardlock.".into(), at)));
-        for strange in ["I-1", "a.b", "ü", ""] {
-            assert_eq!(target(strange, "10.0.0.1"), Some(("0a000001.addr.wardlock.".into(), at)), "{strange}");
-        }
-        assert_eq!(target("i-1", "host.example"), Some(("host.example.".into(), None)));
+        let meaning =
+            |label: &[u8]| zone.meaning(&Name::from_labels([label, b"service", b"wardlock"]).expect("a name"));
+        assert_eq!(meaning("Pay.EU/ü".as_bytes()), NameKind::Service("pay.eu/ü".into()));
+        assert_eq!(meaning(b"\xff"), NameKind::Nothing);
     }
 
     #[test]

@@ -9,12 +9,16 @@ OpenAPI cannot express that two valid parameters exclude each other. The hooks d
 The gateway accepts a number in quotes, a duration with a unit, and 0 or 1 for a flag. The description names only one
 form of each, so that generated clients use it. The other forms are not invalid, so the hooks skip requests that use them.
 
+The description has the syntax of an address, but not the rules for a host, such as that `0` is none. The hooks replace
+addresses that these rules may refuse.
+
 An Idempotency-Key or a `seq` belongs to one request. The hooks make each unique, including the description's example.
 
 If the variable ANSWERS names a file, each answer is appended to it as a line of JSON. TARGET is the URL for all webhooks.
 """
 
 import gc
+import ipaddress
 import itertools
 import json
 import os
@@ -117,6 +121,17 @@ def has_short_flag(query):
     return any(str(query[name]) in ("0", "1") for name in FLAGS if name in query)
 
 
+def may_name_no_host(address: str) -> bool:
+    """Whether an address fits its schema, and may still be refused."""
+    if len(address) <= 255 and re.fullmatch(r"[\w-]{1,63}(\.[\w-]{1,63})*\.?", address, re.ASCII):
+        return len(address) > 253 or bool(re.search(r"(^|\.)[-\d]|-(\.|$)", address))
+    try:
+        ip = ipaddress.IPv6Address(address)
+    except ValueError:
+        return False
+    return ip.is_unspecified or ip.is_multicast or ip.ipv4_mapped is not None
+
+
 @schemathesis.hook
 def filter_case(ctx, case):
     parts = (case.path_parameters, case.query, case.headers, case.body)
@@ -138,6 +153,8 @@ def before_call(ctx, case, kwargs):
         fit_to_seq(case.body)
         fresh_seq = next(FRESH)
         case.body.update({name: fresh_seq for name in ("seq", "low") if is_seq(case.body.get(name))})
+    if isinstance(case.body, dict) and isinstance(case.body.get("address"), str) and may_name_no_host(case.body["address"]):
+        case.body["address"] = "10.0.0.7"
     if "TARGET" in os.environ and isinstance(case.body, dict) and "url" in case.body:
         case.body["url"] = os.environ["TARGET"]
     if "ANSWERS" in os.environ and case.operation.path.endswith("/start") and isinstance(case.body, dict):

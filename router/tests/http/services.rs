@@ -161,6 +161,8 @@ async fn invalid_requests_never_reach_the_cluster() {
         (INSTANCE, format!(r#"{{{good},"ttl":5,"health":"fine"}}"#), "invalid-field", "health"),
         (INSTANCE, format!(r#"{{{good},"ttl":5,"colour":"red"}}"#), "unknown-field", "colour"),
         (INSTANCE, r#"{"address":"a:80","port":1,"ttl":5}"#.into(), "invalid-field", "address"),
+        (INSTANCE, r#"{"address":"0.0.0.0","port":1,"ttl":5}"#.into(), "invalid-field", "address"),
+        (INSTANCE, r#"{"address":"10.0.0.256","port":1,"ttl":5}"#.into(), "invalid-field", "address"),
         (INSTANCE, r#"{"address":"a","port":0,"ttl":5}"#.into(), "invalid-field", "port"),
         (&format!("/api/v1/services/s/instances/{long}"), format!(r#"{{{good},"ttl":5}}"#), "invalid-name", ""),
     ] {

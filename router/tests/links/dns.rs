@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -22,12 +22,10 @@ use tokio::{
     time::timeout,
 };
 use wardlock_client::Error;
-use wardlock_protocol::Name as Key;
 use wardlock_router::dns::{
-    Directory, InstanceRecord, Listener, Zone,
-    answer::{Over, UDP_BYTES, answer},
+    Directory, InstanceRecord, Listener, Service, Zone,
+    answer::{Over, TCP_BYTES, UDP_BYTES, answer},
     serve,
-    server::CONNECTIONS,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Services by name, and the number of lookups.
 #[derive(Clone, Default)]
 struct Fake {
-    services: Arc<Mutex<BTreeMap<String, Vec<InstanceRecord>>>>,
+    services: Arc<Mutex<BTreeMap<String, Arc<Service>>>>,
     asked: Arc<AtomicUsize>,
     down: bool,
 }
@@ -43,32 +41,31 @@ struct Fake {
 impl Fake {
     fn of(service: &str, found: impl IntoIterator<Item = InstanceRecord>) -> Fake {
         let fake = Fake::default();
-        fake.services.lock().unwrap().insert(service.to_owned(), found.into_iter().collect());
+        let instances = found.into_iter().collect();
+        fake.services.lock().unwrap().insert(service.to_owned(), Arc::new(Service::new(service, instances)));
         fake
-    }
-
-    fn found(&self, service: &str) -> Result<Option<Vec<InstanceRecord>>, Error> {
-        self.asked.fetch_add(1, Ordering::Relaxed);
-        match self.down {
-            true => Err(Error::TooStale),
-            false => Ok(self.services.lock().unwrap().get(service).cloned()),
-        }
     }
 }
 
 impl Directory for Fake {
-    async fn service(&self, service: Key) -> Result<Option<Vec<InstanceRecord>>, Error> {
-        self.found(service.as_str())
+    async fn service(&self, label: &str) -> Result<Option<Arc<Service>>, Error> {
+        self.asked.fetch_add(1, Ordering::Relaxed);
+        if self.down { Err(Error::TooStale) } else { Ok(self.services.lock().unwrap().get(label).cloned()) }
     }
 
-    async fn instance(&self, service: Key, instance: Key) -> Result<Option<InstanceRecord>, Error> {
-        let found = self.found(service.as_str())?;
-        Ok(found.into_iter().flatten().find(|found| found.instance == instance.as_str()))
+    async fn host(&self, name: &str) -> Vec<IpAddr> {
+        let addresses: &[&str] = match name {
+            "db-2.example.net" => &["192.0.2.2", "2001:db8::2"],
+            "payments.service.wardlock" => &["192.0.2.9"],
+            _ => &[],
+        };
+        addresses.iter().map(|address| address.parse().expect("an address")).collect()
     }
 }
 
 fn instance(number: usize, address: &str) -> InstanceRecord {
-    InstanceRecord { instance: format!("i-{number}"), address: address.into(), port: 8_000 + number as u16, weight: 10 }
+    let (instance, port) = (format!("i-{number}"), 8_000 + number as u16);
+    InstanceRecord { instance, address: address.into(), port, weight: 10, is_healthy: true }
 }
 
 fn zone() -> Zone {
@@ -87,7 +84,11 @@ impl Drop for Server {
 }
 
 async fn server(fake: Fake) -> Server {
-    let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("a free port");
+    server_at("127.0.0.1:0", fake).await
+}
+
+async fn server_at(address: &str, fake: Fake) -> Server {
+    let listener = Listener::bind(address.parse().expect("an address")).await.expect("a free port");
     let at = listener.local_addr().expect("it is bound");
     Server { at, running: tokio::spawn(serve(listener, zone(), fake)) }
 }
@@ -129,9 +130,22 @@ async fn ask(fake: &Fake, message: &Message, over: Over) -> Message {
     Message::from_vec(&bytes).expect("it decodes")
 }
 
-/// The records of an answer as text, in order: type and data.
+/// The records of an answer as text, sorted: type and data.
 fn records(message: &Message) -> Vec<String> {
-    message.answers.iter().map(|record| format!("{} {}", record.record_type(), record.data)).collect()
+    let mut records: Vec<String> =
+        message.answers.iter().map(|record| format!("{} {}", record.record_type(), record.data)).collect();
+    records.sort_unstable();
+    records
+}
+
+/// The records of a name below `service.wardlock`, which must exist.
+async fn dig(fake: &Fake, name: &str, kind: RecordType) -> Vec<String> {
+    let mut asked = question(".", kind);
+    let labels = name.split('.').chain(["service", "wardlock"]).map(str::as_bytes);
+    asked.queries[0].set_name(Name::from_labels(labels).expect("a name"));
+    let answer = ask(fake, &asked, Over::Tcp).await;
+    assert_eq!(answer.metadata.response_code, ResponseCode::NoError, "{name} {kind}");
+    records(&answer)
 }
 
 #[tokio::test]
@@ -156,7 +170,8 @@ async fn udp_and_tcp_give_the_same_answer() {
         let asked = question(name, kind);
         let by_udp = udp(server.at, &asked.to_vec().expect("it encodes")).await.expect("an answer");
         assert_eq!(records(&by_udp), expected, "{name} {kind}");
-        assert_eq!(by_udp, tcp(&mut stream, &asked).await, "{name} {kind}");
+        let by_tcp = tcp(&mut stream, &asked).await;
+        assert_eq!((by_udp.metadata, records(&by_udp)), (by_tcp.metadata, records(&by_tcp)), "{name} {kind}");
         assert_eq!((by_udp.metadata.id, by_udp.metadata.response_code), (77, ResponseCode::NoError));
         assert!(by_udp.metadata.authoritative && by_udp.metadata.recursion_desired);
         assert!(!by_udp.metadata.truncation && !by_udp.metadata.recursion_available);
@@ -196,29 +211,101 @@ async fn a_service_is_found_by_the_name_that_rfc_2782_gives_it() {
     }
 }
 
+/// RFC 1034, section 3.6.2.
 #[tokio::test]
-async fn an_instance_by_host_name_is_an_alias_of_its_host() {
-    let hosts = [instance(1, "db.example.net"), instance(2, "db-2.example.net")];
-    let cases: [(&str, Vec<InstanceRecord>, RecordType, &[&str]); 8] = [
-        ("i-2.payments", hosts.to_vec(), RecordType::A, &["CNAME db-2.example.net."]),
-        ("I-2.payments", hosts.to_vec(), RecordType::AAAA, &["CNAME db-2.example.net."]),
-        ("i-2.payments", hosts.to_vec(), RecordType::CNAME, &["CNAME db-2.example.net."]),
-        ("i-2.payments", hosts.to_vec(), RecordType::SRV, &["SRV 0 10 8002 db-2.example.net."]),
-        // A name can be an alias of one host only, and of none if it has addresses.
-        ("payments", hosts.to_vec(), RecordType::A, &["CNAME db.example.net."]),
-        ("payments", vec![hosts[0].clone(), instance(3, "10.0.0.3")], RecordType::A, &["A 10.0.0.3"]),
-        ("payments", vec![hosts[0].clone(), instance(3, "10.0.0.3")], RecordType::AAAA, &[]),
-        ("i-1.payments", vec![instance(1, "I-1.payments.service.wardlock")], RecordType::A, &[]),
+async fn a_host_name_gives_its_addresses_and_no_cname() {
+    let addresses = ["unknown.example.net", "db-2.example.net", "10.0.0.3", "payments.service.wardlock"];
+    let fake = Fake::of("payments", (1..).zip(addresses).map(|(number, address)| instance(number, address)));
+    let cases: [(&str, RecordType, &[&str]); 8] = [
+        ("i-2.payments", RecordType::A, &["A 192.0.2.2"]),
+        ("I-2.payments", RecordType::AAAA, &["AAAA 2001:db8::2"]),
+        ("i-2.payments", RecordType::CNAME, &[]),
+        ("i-2.payments", RecordType::SRV, &["SRV 0 10 8002 db-2.example.net."]),
+        ("i-1.payments", RecordType::A, &[]),
+        ("payments", RecordType::A, &["A 10.0.0.3", "A 192.0.2.2"]),
+        ("payments", RecordType::AAAA, &["AAAA 2001:db8::2"]),
+        ("payments", RecordType::TXT, &[]),
     ];
-    for (name, found, kind, expected) in cases {
-        let asked = question(&format!("{name}.service.wardlock."), kind);
-        let answer = ask(&Fake::of("payments", found), &asked, Over::Udp).await;
-        assert_eq!(
-            (records(&answer), answer.metadata.response_code),
-            (expected.iter().map(|s| s.to_string()).collect(), ResponseCode::NoError),
-            "{name} {kind}"
-        );
-        assert!(answer.answers.iter().all(|record| record.ttl == 0));
+    for (name, kind, expected) in cases {
+        assert_eq!(dig(&fake, name, kind).await, expected, "{name} {kind}");
+    }
+}
+
+#[tokio::test]
+async fn an_instance_of_weight_0_is_answered_only_if_no_other_can_serve() {
+    let spare = InstanceRecord { weight: 0, ..instance(1, "::1") };
+    let fake = Fake::of("web", [spare.clone(), instance(2, "10.0.0.2")]);
+    assert_eq!(dig(&fake, "web", RecordType::SRV).await, ["SRV 0 10 8002 i-2.web.service.wardlock."]);
+    assert_eq!(dig(&fake, "web", RecordType::AAAA).await, [""; 0]);
+    assert_eq!(dig(&fake, "i-1.web", RecordType::AAAA).await, ["AAAA ::1"]);
+
+    let critical = InstanceRecord { is_healthy: false, ..instance(2, "10.0.0.2") };
+    let fake = Fake::of("web", [spare, critical, instance(3, "0.0.0.0")]);
+    assert_eq!(dig(&fake, "web", RecordType::SRV).await, ["SRV 0 0 8001 i-1.web.service.wardlock."]);
+    assert_eq!(dig(&fake, "i-2.web", RecordType::A).await, ["A 10.0.0.2"]);
+}
+
+#[tokio::test]
+async fn addresses_that_only_an_old_release_accepts_are_left_out() {
+    let addresses = ["::ffff:10.0.0.1", "0.0.0.0", "::", "10.0.0.256", "db-.example.net", "-db", "224.0.0.1"];
+    let fake = Fake::of("web", (1..).zip(addresses).map(|(number, address)| instance(number, address)));
+    assert_eq!(dig(&fake, "web", RecordType::SRV).await, ["SRV 0 10 8001 i-1.web.service.wardlock."]);
+    assert_eq!(dig(&fake, "web", RecordType::A).await, ["A 10.0.0.1"]);
+    assert_eq!(dig(&fake, "web", RecordType::AAAA).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn an_id_that_is_no_host_name_is_found_and_is_no_target() {
+    let long = "f".repeat(64);
+    for (id, label) in [
+        ("Pod-1", "pod-1"),
+        ("pod-", "pod-"),
+        ("-pod", "-pod"),
+        ("host.example:17", "host-example-17"),
+        ("pöd 1", "pöd 1"),
+        // printf %s ID | sha256sum | cut -c1-32
+        (&long, "df0790f236013511e91fa4532fb7761f"),
+    ] {
+        let fake = Fake::of("web", [InstanceRecord { instance: id.into(), ..instance(1, "10.0.0.1") }]);
+        assert_eq!(dig(&fake, "web", RecordType::SRV).await, ["SRV 0 10 8001 0a000001.addr.wardlock."], "{id}");
+        assert_eq!(dig(&fake, &format!("{label}.web"), RecordType::A).await, ["A 10.0.0.1"], "{id}");
+    }
+}
+
+#[tokio::test]
+async fn each_response_repeats_the_question_and_the_do_bit() {
+    let fake = Fake::of("web", [instance(1, "10.0.0.1")]);
+    for (name, version, op_code) in [
+        ("web.service.wardlock.", 0, OpCode::Query),
+        ("unknown.service.wardlock.", 0, OpCode::Query),
+        ("example.com.", 0, OpCode::Query),
+        ("web.service.wardlock.", 1, OpCode::Query),
+        ("web.service.wardlock.", 0, OpCode::Notify),
+    ] {
+        for dnssec_ok in [false, true] {
+            let mut asked = with_edns(question(name, RecordType::A), 4_096);
+            asked.edns.as_mut().expect("it has it").set_version(version).set_dnssec_ok(dnssec_ok);
+            (asked.metadata.op_code, asked.metadata.checking_disabled) = (op_code, dnssec_ok);
+            let answer = ask(&fake, &asked, Over::Udp).await;
+            let edns = answer.edns.as_ref().expect("EDNS");
+            assert_eq!((&answer.queries, edns.version(), edns.flags().dnssec_ok), (&asked.queries, 0, dnssec_ok));
+            assert!(answer.metadata.recursion_desired && answer.metadata.checking_disabled == dnssec_ok);
+        }
+    }
+}
+
+/// Only Linux has more than one loopback address by default.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_answer_comes_from_the_address_that_was_asked() {
+    for wildcard in ["0.0.0.0:0", "[::]:0"] {
+        let server = server_at(wildcard, Fake::default()).await;
+        let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+        let query = question("wardlock.", RecordType::SOA).to_vec().expect("it encodes");
+        let floating = SocketAddr::from(([127, 0, 0, 9], server.at.port()));
+        socket.send_to(&query, floating).await.expect("loopback");
+        let (_, from) = timeout(TIMEOUT, socket.recv_from(&mut [0; 512])).await.expect("an answer").expect("loopback");
+        assert_eq!(from, floating, "{wildcard}");
     }
 }
 
@@ -240,7 +327,7 @@ async fn no_record_comes_twice() {
 #[tokio::test]
 async fn resolvers_do_not_cache_that_a_name_is_unknown() {
     let fake = Fake::of("payments", [instance(1, "10.0.0.1")]);
-    fake.services.lock().unwrap().insert("idle".into(), Vec::new());
+    fake.services.lock().unwrap().insert("idle".into(), Arc::new(Service::new("idle", Vec::new())));
     for (name, kind, code) in [
         ("unknown.service.wardlock.", RecordType::SRV, ResponseCode::NXDomain),
         ("i-9.payments.service.wardlock.", RecordType::A, ResponseCode::NXDomain),
@@ -310,12 +397,13 @@ async fn an_answer_fills_the_size_that_its_client_takes() {
         (with_edns(srv.clone(), 900), Over::Udp, 900),
         (with_edns(srv.clone(), 4_096), Over::Udp, 4_096),
         (with_edns(srv.clone(), u16::MAX), Over::Udp, UDP_BYTES),
-        (with_edns(srv.clone(), 900), Over::Tcp, 65_535),
+        (with_edns(srv.clone(), 900), Over::Tcp, TCP_BYTES),
     ] {
         let bytes = answer(&zone(), &fake, &asked.to_vec().expect("it encodes"), over).await.expect("an answer");
         assert!((most - 60..=most).contains(&bytes.len()), "{} of {most}", bytes.len());
         let cut = Message::from_vec(&bytes).expect("it decodes");
-        assert!(cut.metadata.truncation && cut.edns.is_some() == asked.edns.is_some(), "{most}");
+        // Resolvers discard an answer that is marked as truncated over TCP.
+        assert_eq!((cut.metadata.truncation, cut.edns.is_some()), (over == Over::Udp, asked.edns.is_some()), "{most}");
     }
 }
 
@@ -343,43 +431,45 @@ async fn an_answer_has_every_instance_that_fits() {
 }
 
 #[tokio::test]
-async fn a_truncated_answer_has_the_same_instances_in_the_order_of_each_draw() {
-    let srv = with_edns(question("payments.service.wardlock.", RecordType::SRV), 1_232);
-    let subset = async |instances: &[InstanceRecord]| {
-        records(&ask(&Fake::of("payments", instances.to_vec()), &srv, Over::Udp).await)
-    };
-    let mut instances = fleet(60);
-    let mut first = subset(&instances).await;
-    instances.reverse();
-    first.reverse();
-    assert_eq!(subset(&instances).await, first);
-
-    // Instances of weight 0 displace no others.
-    instances.extend(fleet(200).split_off(60).into_iter().map(|one| InstanceRecord { weight: 0, ..one }));
-    assert_eq!(subset(&instances).await, first);
+async fn shorter_targets_make_room_for_1500_instances() {
+    let fake = Fake::of("payments", fleet(1_500));
+    let all = dig(&fake, "payments", RecordType::SRV).await;
+    assert_eq!((all.len(), all[0].as_str()), (1_500, "SRV 0 10 8000 0a000000.addr.wardlock."));
 }
 
 #[tokio::test]
-async fn connections_are_bounded_and_a_bad_one_is_closed() {
-    let server = server(Fake::of("payments", [instance(1, "10.0.0.1")])).await;
-    let asked = question("payments.service.wardlock.", RecordType::A);
-    let mut open = Vec::new();
-    // The rest is for other addresses.
-    for _ in 0..CONNECTIONS / 8 * 7 {
-        let mut stream = TcpStream::connect(server.at).await.expect("it listens");
-        assert_eq!(tcp(&mut stream, &asked).await.answers.len(), 1);
-        open.push(stream);
+async fn a_truncated_answer_keeps_its_instances_when_another_is_added() {
+    let srv = with_edns(question("payments.service.wardlock.", RecordType::SRV), 1_232);
+    let subset = async |count| records(&ask(&Fake::of("payments", fleet(count).split_off(10)), &srv, Over::Udp).await);
+    for count in 60..80 {
+        let (before, after) = (subset(count).await, subset(count + 1).await);
+        assert!(before.iter().filter(|record| !after.contains(record)).count() <= 1, "{count}");
     }
-    let mut extra = TcpStream::connect(server.at).await.expect("the kernel accepts it");
-    let closed = timeout(TIMEOUT, extra.read_u8()).await.expect("it is closed soon");
-    assert!(closed.is_err(), "one connection too many");
-    // Open connections are served, and a closed one makes room.
-    assert_eq!(tcp(&mut open[0], &asked).await.answers.len(), 1);
-    let mut bad = open.pop().expect("there are some");
-    bad.write_u16(u16::MAX).await.expect("it is open");
-    assert!(timeout(TIMEOUT, bad.read_u8()).await.expect("it is closed soon").is_err(), "too much was announced");
-    let mut next = TcpStream::connect(server.at).await.expect("it listens");
-    assert_eq!(tcp(&mut next, &asked).await.answers.len(), 1);
+}
+
+#[tokio::test]
+async fn a_small_answer_costs_no_more_for_a_large_service() {
+    let query = question("payments.service.wardlock.", RecordType::SRV).to_vec().expect("it encodes");
+    // The fastest of many answers is not disturbed by other processes.
+    let fastest = async |count| {
+        let (zone, fake, mut fastest) = (zone(), Fake::of("payments", fleet(count)), Duration::MAX);
+        for _ in 0..200 {
+            let began = std::time::Instant::now();
+            answer(&zone, &fake, &query, Over::Udp).await.expect("an answer");
+            fastest = fastest.min(began.elapsed());
+        }
+        fastest
+    };
+    let (small, large) = (fastest(40).await, fastest(4_000).await);
+    assert!(large < 5 * small, "{small:?} for 40 instances, {large:?} for 4,000");
+}
+
+#[tokio::test]
+async fn a_connection_that_announces_too_long_a_query_is_closed() {
+    let server = server(Fake::default()).await;
+    let mut stream = TcpStream::connect(server.at).await.expect("it listens");
+    stream.write_u16(u16::MAX).await.expect("it is open");
+    assert!(timeout(TIMEOUT / 2, stream.read_u8()).await.expect("it is closed soon").is_err());
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
-//! DNS of a real cluster, for a service that is larger than one read.
+//! DNS of a real cluster: a service that is larger than one read, and names that are no DNS labels.
 
 use std::{collections::BTreeSet, net::UdpSocket};
 
 use hickory_proto::{
     op::{Edns, Message, Query, ResponseCode},
-    rr::{RData, RecordType},
+    rr::{Name, RData, RecordType},
 };
 use serde_json::json;
 
@@ -12,9 +12,14 @@ use crate::support::{Dev, TIMEOUT, place, wait_until};
 
 /// Returns the ports of the SRV records in their order, and whether the answer is truncated.
 fn look_up(dev: &Dev, payload: u16) -> (Vec<u16>, bool) {
+    look_up_name(dev, "_web._tcp", payload)
+}
+
+fn look_up_name(dev: &Dev, name: &str, payload: u16) -> (Vec<u16>, bool) {
+    let name = Name::from_ascii(format!("{name}.service.wardlock.")).unwrap();
     let (mut query, mut edns) = (Message::query(), Edns::new());
     edns.set_max_payload(payload);
-    query.add_query(Query::query("_web._tcp.service.wardlock.".parse().unwrap(), RecordType::SRV)).set_edns(edns);
+    query.add_query(Query::query(name, RecordType::SRV)).set_edns(edns);
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let (mut buffer, mut answer) = (vec![0; usize::from(payload)], Message::query());
@@ -54,4 +59,35 @@ fn a_large_service_is_answered_steadily_and_follows_its_changes() {
     put(1, "critical");
     assert_eq!(dev.call("DELETE", "/services/web/instances/i-2", "", &[]).status, 200);
     wait_until("the changes arrive", TIMEOUT, || sorted(&look_up(&dev, 8_192).0) == (3..=61).collect());
+}
+
+#[test]
+fn a_service_is_found_or_refused_whatever_its_name() {
+    let _place = place();
+    let dev = Dev::anywhere(&["--nodes", "1", "--shards", "3", "--dns-listen", "127.0.0.1:0"]);
+    let put = |service: &str, port: u16| {
+        let body = json!({"address": "10.0.0.7", "port": port, "ttl": 600});
+        dev.call("PUT", &format!("/services/{service}/instances/Host:1"), &body.to_string(), &[])
+    };
+    let is_found = |name: &str, port| wait_until(name, TIMEOUT, || look_up_name(&dev, name, 1_232).0 == [port]);
+    for (port, (service, label)) in (1..).zip([
+        ("billing", "Billing"),
+        ("OrderService", "oRDERsERVICE"),
+        ("search%2Fapi", "_search--api._tcp"),
+        ("com.example.Greeter", "host-1.com-example-greeter"),
+        // printf %s 'a b' | sha256sum | cut -c1-32
+        ("a%20b", "c8687a08aa5d6ed2044328fa6a697ab8"),
+    ]) {
+        assert_eq!(put(service, port).status, 201, "{service}");
+        is_found(label, port);
+    }
+    for twin in ["Billing", "orderService"] {
+        assert_eq!(put(twin, 9).problem(), "invalid-name", "{twin}");
+    }
+
+    // A service can move to its name in lower case while its old instances run.
+    assert_eq!((put("orderservice", 7).status, put("OrderService", 8).status), (201, 200));
+    is_found("OrderService", 7);
+    assert_eq!(dev.call("DELETE", "/services/orderservice/instances/Host:1", "", &[]).status, 200);
+    is_found("OrderService", 8);
 }

@@ -93,6 +93,15 @@ fn is_done(outcome: &Outcome) -> bool {
 }
 
 #[test]
+fn an_address_of_no_host_is_not_proposed_but_still_applies_from_an_old_log() {
+    let mut shard = Shard::new(1);
+    for address in ["0.0.0.0", "::", "10.0.0.256", "db-"] {
+        let command = shard.register(0, "i", InstanceSpec { address: address.into(), ..spec() });
+        assert!(!command.is_within_bounds() && is_done(&shard.one(command)), "{address}");
+    }
+}
+
+#[test]
 fn every_field_has_a_limit() {
     let mut shard = Shard::new(1);
     let most = shard.register(0, &"i".repeat(limits::LABEL_BYTES), large());

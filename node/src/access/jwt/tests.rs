@@ -30,7 +30,8 @@ fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> Str
 fn a_jwt_that_is_wrong_in_one_field_is_refused() {
     let [key, other] = [1, 2].map(|seed| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap());
     let jwk = |key: &Ed25519KeyPair| json!({"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": text(key.public_key())});
-    let issuers = issuer(&json!({"keys": [jwk(&key), {"kty": "unknown"}]}).to_string());
+    let issuers =
+        issuer(&json!({"keys": [{"kty": "RSA"}, null, {"kid": 7}, jwk(&key), {"kty": "unknown"}]}).to_string());
     let by = |key: &Ed25519KeyPair, header: &Value, claims: &Value| {
         verify_token(&issuers, &token(header, claims, |message| key.sign(message).as_ref().to_vec()), NOW)
     };
@@ -113,7 +114,13 @@ fn spiffes_keys_are_used_and_each_other_key_says_why_it_is_not() {
         (issuers[0].keys[0].fault(), verify_token(&issuers, &token, NOW))
     };
     assert!(matches!(checked(json!({"kty": "OKP", "crv": "Ed25519", "use": "jwt-svid", "x": x})), (None, Ok(_))));
+    assert!(matches!(checked(json!({"kty": "OKP", "crv": "Ed25519", "key_ops": ["verify"], "x": x})), (None, Ok(_))));
     for (jwk, expected) in [
+        (json!({"kty": "OKP", "crv": "Ed25519", "key_ops": ["encrypt"], "x": x}), "its key_ops lack"),
+        (json!({"kty": "OKP", "crv": "Ed25519", "key_ops": "verify", "x": x}), "its key_ops lack"),
+        (json!({"kty": "RSA", "n": x}), "its member e is missing"),
+        (json!({"kty": "EC", "crv": "P-256", "x": x, "y": "?"}), "its member y is missing or not in base64url"),
+        (json!({"kty": "OKP", "crv": "Ed25519", "alg": 7, "x": x}), "not a string"),
         (json!({"kty": "OKP", "crv": "Ed25519", "use": "x509-svid", "x": x}), "its use is \"x509-svid\""),
         (json!({"kty": "OKP", "crv": "Ed25519", "alg": "ECDH-ES", "x": x}), "its algorithm is \"ECDH-ES\""),
         (json!({"kty": "EC", "crv": "P-521", "x": x, "y": x}), "its curve is \"P-521\""),

@@ -1,12 +1,14 @@
 //! Lists, counts, histories, errors and events leave out the things that their caller may not read.
 
 use futures_util::FutureExt;
+use hickory_proto::rr::RecordType;
 use wardlock_client::LockError;
 use wardlock_link::random;
 use wardlock_protocol::{Key, Kind, Pattern, Query};
+use wardlock_router::dns::CachingDirectory;
 
 use super::*;
-use crate::support::paused;
+use crate::{dns::dig, support::paused};
 
 #[test]
 fn no_byte_of_an_answer_to_others_has_a_secret_name() {
@@ -123,5 +125,23 @@ fn a_rule_covers_each_event_that_a_watch_tells() {
             (told, refused) = (told + events.len(), refused + usize::from(watch.is_err()));
         }
         assert!(told > 20 && hidden > 20 && refused > 0, "{told} {hidden} {refused}");
+    });
+}
+
+#[test]
+fn dns_finds_the_services_below_a_prefix_that_it_may_read_and_no_others() {
+    paused(async {
+        let guarded = Guarded::on(TEAMS).await;
+        let admin = Http::over(guarded.admin.clone());
+        for service in ["a%2Fweb", "b%2Fweb", "Secret"] {
+            let instance = json!({"address": "10.0.0.1", "port": 80, "ttl": 600});
+            admin.ok(&format!("PUT /services/{service}/instances/one"), instance).await;
+        }
+        let directory = CachingDirectory::new(guarded.client("a").await);
+        for (label, expected) in [("a--web", 1), ("one.a--web", 1), ("b--web", 0), ("secret", 0)] {
+            sleep(Duration::from_secs(1)).await;
+            let (found, _) = dig(&directory, &format!("{label}.service.wardlock."), RecordType::A).await;
+            assert_eq!(found.len(), expected, "{label}");
+        }
     });
 }

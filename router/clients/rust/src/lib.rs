@@ -78,10 +78,10 @@ mod work;
 pub use wardlock_link::tls::{Identity, TlsError};
 pub use wardlock_placement::{GroupId, NodeId};
 pub use wardlock_protocol::{
-    Blob, Blocked, ConfigView, Configured, Content, DeadlockCycle, DeadlockStep, EndReason, Event, EventKind, Grant,
-    Health, HierarchyMode, History, InstanceSpec, InstanceView, Key, Kind, Limit, LockId, Metadata, Millis, Mode, Name,
-    NameError, Object, PastGrant, PathError, Pattern, Registered, Revision, ServicePage, ServiceView, SessionId, Token,
-    Version, Waiting, WallMs, limits,
+    AddressError, Blob, Blocked, ConfigView, Configured, Content, DeadlockCycle, DeadlockStep, EndReason, Event,
+    EventKind, Grant, Health, HierarchyMode, History, InstanceSpec, InstanceView, Key, Kind, Limit, LockId, Metadata,
+    Millis, Mode, Name, NameError, Object, PastGrant, PathError, Pattern, Registered, Revision, ServicePage,
+    ServiceView, SessionId, Token, Version, Waiting, WallMs, limits,
 };
 
 pub use self::{
@@ -101,6 +101,7 @@ pub use self::{
     services::{
         RegisterError, Registration, RegistrationBuilder, Service,
         lasting::{LastingRegistration, LastingRegistrationBuilder},
+        spelling::SpellingError,
         watch::{Endpoint, ServiceWatch},
     },
     session::{OpenError, Session, SessionBuilder, liveness::SessionState},
@@ -138,7 +139,7 @@ pub mod internal {
         },
         lock::own::own_obstacle,
         routing::{measure::mark_as_gateway, retry_budget::failing_fast, witness::set_witnesses},
-        services::{lasting::open_registration, watch::current_endpoints},
+        services::{lasting::open_registration, spelling::check_spelling, watch::changed_endpoints},
         session::home::{session_for, session_id_for},
         snapshot::subscription::{Subscription, Update},
         watch::{backlog::WatchMemory, pattern_index::PatternIndex},

@@ -15,6 +15,7 @@ mod keeper;
 pub(crate) mod lasting;
 mod new_instance;
 pub(crate) mod registrations;
+pub(crate) mod spelling;
 pub(crate) mod watch;
 
 use std::{borrow::Cow, fmt, time::Duration};
@@ -22,7 +23,10 @@ use std::{borrow::Cow, fmt, time::Duration};
 use wardlock_link::random;
 use wardlock_protocol::*;
 
-use self::new_instance::{NewInstance, setters};
+use self::{
+    new_instance::{NewInstance, setters},
+    spelling::{SpellingError, check_spelling},
+};
 use crate::{
     Client, Error, Session, SessionState, error::text::limit_text, routing::unpack::unpack,
     session::cleanup::CleanupJob,
@@ -38,6 +42,12 @@ pub enum RegisterError {
     /// The string is not a valid name.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// Clients could not connect to the address.
+    #[error("the address {0}")]
+    Address(#[from] AddressError),
+    /// Another service has the same name in another case.
+    #[error(transparent)]
+    Spelling(#[from] SpellingError),
     /// A limit is reached, or a field is outside its limits.
     #[error("limit reached: {}", limit_text(*.0))]
     Limit(Limit),
@@ -83,6 +93,8 @@ impl RegistrationBuilder<'_> {
     pub async fn open(self) -> Result<Registration, RegisterError> {
         let RegistrationBuilder { session, new: NewInstance { service, instance, spec, health } } = self;
         let (key, instance) = (Key::service(Name::new(&service)?), Name::new(&instance)?);
+        InstanceHost::parse(&spec.address)?;
+        check_spelling(&key.name, |query, timeout| session.client().raw().read(query, timeout)).await?;
         if session.state() == SessionState::Lost {
             return Err(RegisterError::SessionLost);
         }

@@ -42,11 +42,11 @@ schemas! {
     Address = Schema::AnyOf(AnyOfBuilder::new()
         .item(text(1, limits::ADDRESS_BYTES).schema()
             .pattern(Some(r"^[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*\.?$"))
-            .description(Some("A host name or an IPv4 address."))
+            .description(Some("A host name or an IPv4 address, but no wildcard, multicast or broadcast address."))
             .examples(["10.0.0.7"]))
         .item(ObjectBuilder::new()
             .schema_type(Type::String)
             .format(Some(SchemaFormat::KnownFormat(KnownFormat::Ipv6)))
-            .description(Some("An IPv6 address.")))
+            .description(Some("An IPv6 address, but no wildcard or multicast address.")))
         .build());
 }

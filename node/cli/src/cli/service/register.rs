@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use wardlock_client::{Client, LastingRegistration, RegisterError, internal::open_registration};
-use wardlock_protocol::{Health, InstanceSpec, Metadata, Name, limits};
+use wardlock_protocol::{AddressError, Health, InstanceHost, InstanceSpec, Metadata, Name, limits};
 
 use super::readiness::Readiness;
 use crate::{
@@ -133,9 +133,10 @@ fn id(text: &str) -> Result<Name, String> {
 }
 
 fn address(text: &str) -> Result<String, String> {
-    match InstanceSpec::is_address(text) {
-        true => Ok(text.to_owned()),
-        false => Err("expected a host name or an IP address; use --port for the port".to_owned()),
+    match InstanceHost::parse(text) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(AddressError::Syntax) => Err("expected a host name or an IP address; use --port for the port".to_owned()),
+        Err(other) => Err(other.to_string()),
     }
 }
 

@@ -73,10 +73,12 @@ async fn open(client: &Client, service: &str, timeout: Duration) -> Result<Watch
     client.watch().name(Kind::Service, service).timeout(timeout).open().await
 }
 
-/// Returns the healthy instances with every change that was complete before this call. It reads only the changes since the
-/// last call. Do not mix it with [`ServiceWatch::next`]. Dropping the future is harmless.
-pub async fn current_endpoints(watch: &mut ServiceWatch) -> Result<Vec<Endpoint>, WatchError> {
+/// Returns all instances, healthy or not, with every change that was complete before this call, or `None` if nothing has
+/// changed since the last call. It reads only the changes. Do not mix it with [`ServiceWatch::next`]. Dropping the future is
+/// harmless.
+pub async fn changed_endpoints(watch: &mut ServiceWatch) -> Result<Option<Vec<Endpoint>>, WatchError> {
     match watch.watch.poll().await {
+        Ok(events) if events.is_empty() && !watch.stale => return Ok(None),
         Ok(events) => events.iter().for_each(|event| watch.apply(event)),
         Err(WatchError::Compacted { .. } | WatchError::Restored) => watch.reopen().await?,
         Err(other) => return Err(other),
@@ -84,7 +86,7 @@ pub async fn current_endpoints(watch: &mut ServiceWatch) -> Result<Vec<Endpoint>
     if watch.stale {
         watch.list().await?;
     }
-    Ok(watch.healthy())
+    Ok(Some(watch.instances.values().map(|(endpoint, _)| endpoint.clone()).collect()))
 }
 
 impl ServiceWatch {

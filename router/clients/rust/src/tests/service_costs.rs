@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use wardlock_protocol::*;
 
 use super::services::{Shard, key, name};
-use crate::{Client, Session, services::watch::current_endpoints};
+use crate::{Client, Session, services::watch::changed_endpoints};
 
 const SECOND: Duration = Duration::from_secs(1);
 const CHANGES: u128 = 80;
@@ -126,19 +126,24 @@ async fn a_watch_reads_no_list_after_a_change() {
 async fn a_polled_watch_reads_the_list_again_only_after_a_gap() {
     let setup = Setup::new().await;
     let mut watch = setup.client.service("pay").watch().await.unwrap();
-    let mut count = async || current_endpoints(&mut watch).await.unwrap().len();
-    assert_eq!(count().await, 1_000);
+    let mut count = async || {
+        let changed = changed_endpoints(&mut watch).await.unwrap();
+        changed.map(|all| all.iter().filter(|endpoint| endpoint.health.is_healthy()).count())
+    };
+    assert_eq!(count().await, Some(1_000));
+    assert_eq!(count().await, None);
     setup.take_bytes();
+    let mut last = None;
     for n in 0..CHANGES {
         setup.change(n);
-        count().await;
+        last = count().await.or(last);
     }
-    assert_eq!(count().await, 980);
+    assert_eq!(last, Some(980));
     setup.assert_cheap();
 
     setup.remove(99, "i999");
     for n in 0..=limits::EVENTS as u128 {
         setup.shard.register(100_000 + n, &setup.session, "i500", 1 + (n % 2) as u16);
     }
-    assert_eq!(count().await, 979);
+    assert_eq!(count().await, Some(979));
 }

@@ -157,8 +157,10 @@ async fn a_failed_registration_returns_the_reason_and_leaves_nothing() {
     let shard = Shard::new();
     let (client, fake) = shard.client().await;
     let session = client.session("w").open().await.unwrap();
-    let refused = session.register("pay", "i").port(1).open().await;
+    let refused = session.register("pay", "i").address("h").open().await;
     assert!(matches!(refused, Err(RegisterError::Call(_) | RegisterError::Limit(Limit::Field))), "{refused:?}");
+    let refused = session.register("pay", "i").address("0.0.0.0").port(1).open().await;
+    assert!(matches!(refused, Err(RegisterError::Address(AddressError::NoHost))), "{refused:?}");
     let refused = session.register("", "i").address("h").port(1).open().await;
     assert!(matches!(refused, Err(RegisterError::Name(_))), "{refused:?}");
     tokio::time::sleep(Duration::from_millis(100)).await;
