@@ -199,6 +199,7 @@ impl Machine {
             }
             Command::Break { key, reason } => self.break_open(key, reason, cx),
             Command::BreakGrant { key, lock_id, reason } => return self.break_one(key, lock_id, reason, cx),
+            Command::EndLockDelay { key, reason } => return self.end_delay(&key, &reason, cx),
             Command::Cancel { session, request, key } => self.cancel(session, request, key, cx),
             Command::Retract { session, request, key } => self.retract(session, request, &key, cx),
 

@@ -127,7 +127,9 @@ fn of_command(command: &Command) -> Demand<'_> {
         | Command::ConfirmRun { key, .. }
         | Command::StartRun(StartRun { key, .. })
         | Command::FinishRun(FinishRun { key, .. }) => Demand::One(Need::on(Write, key)),
-        Command::Break { key, .. } | Command::BreakGrant { key, .. } => Demand::One(Need::on(Break, key)),
+        Command::Break { key, .. } | Command::BreakGrant { key, .. } | Command::EndLockDelay { key, .. } => {
+            Demand::One(Need::on(Break, key))
+        }
         Command::Configure(ask) => Demand::One(named(Write, Config, &ask.key)),
         Command::Register(ask) | Command::StoreInstance(ask) => Demand::One(named(Write, Service, &ask.key)),
         Command::ReportHealth { key, .. } => Demand::One(named(Write, Service, key)),
@@ -214,6 +216,7 @@ fn of_query(query: &Query) -> Demand<'_> {
         Query::JobsToSave { .. } => Demand::One(ADMINISTER),
         Query::Tree { key } => Demand::One(Need::any(Read, Lock, key.name.as_str())),
         Query::Waits { .. } => Demand::Either(Need::any(Read, Lock, ""), Need::any(Read, Election, "")),
+        Query::LockWaits { .. } => Demand::One(Need::any(Read, Lock, "")),
         Query::Events { patterns, .. } | Query::Changes { patterns, .. } if patterns.is_empty() => {
             Demand::One(READ_CLUSTER)
         }

@@ -15,9 +15,9 @@ pub(super) struct Break {
 /// The breaks among an entry's commands. Most entries have none.
 pub(super) fn find(commands: &[Command]) -> Vec<Break> {
     let breaks = commands.iter().enumerate().filter_map(|(at, command)| match command {
-        Command::Break { key, reason } | Command::BreakGrant { key, reason, .. } => {
-            Some(Break { at, key: key.clone(), reason: reason.clone() })
-        }
+        Command::Break { key, reason }
+        | Command::BreakGrant { key, reason, .. }
+        | Command::EndLockDelay { key, reason } => Some(Break { at, key: key.clone(), reason: reason.clone() }),
         _ => None,
     });
     breaks.collect()

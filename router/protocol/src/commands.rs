@@ -452,4 +452,12 @@ pub enum Command {
         /// The lock.
         key: Key,
     },
+    /// Ends a lock delay at an operator's request, and no grant. The outcome is [`Outcome::Cleared`]. If no delay runs,
+    /// nothing changes, and the outcome is that of [`Command::BreakGrant`] for a grant that has ended.
+    EndLockDelay {
+        /// The lock.
+        key: Key,
+        /// The operator's reason, for the node's log.
+        reason: String,
+    },
 }

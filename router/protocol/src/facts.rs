@@ -95,7 +95,9 @@ impl Command {
             | Command::Retract { key, session, .. }
             | Command::Claim { key, session, .. }
             | Command::Withdraw { key, session, .. } => CLIENT.key(key).session(*session),
-            Command::Break { key, .. } | Command::BreakGrant { key, .. } => CLIENT.key(key),
+            Command::Break { key, .. } | Command::BreakGrant { key, .. } | Command::EndLockDelay { key, .. } => {
+                CLIENT.key(key)
+            }
             Command::BreakDeadlock(ask) => LEADER.key(&ask.key).session(ask.session),
             Command::Reserve(ask) => CommandFacts {
                 key: ask.members.first().map(|member| &member.key),
@@ -213,7 +215,9 @@ impl Command {
             | Command::ConfirmRun { key, .. }
             | Command::ProbeTxn { key, .. }
             | Command::RecordKey { key, .. } => name(key),
-            Command::Break { key, reason } | Command::BreakGrant { key, reason, .. } => name(key) + reason.len(),
+            Command::Break { key, reason }
+            | Command::BreakGrant { key, reason, .. }
+            | Command::EndLockDelay { key, reason } => name(key) + reason.len(),
             Command::Proclaim { key, value, .. } => name(key) + value.len(),
             Command::BreakDeadlock(ask) => {
                 let step = |step: &DeadlockStep| limits::REQUEST_FIXED_BYTES + step.holder.len() + name(&step.key);
@@ -282,7 +286,9 @@ impl Command {
             Command::ClaimJob(ask) => ask.is_within_bounds(),
             Command::GiveBackJob(ask) => ask.is_within_bounds(),
             Command::ConfirmRun { key, .. } => job_name(key).is_some(),
-            Command::Break { reason, .. } | Command::BreakGrant { reason, .. } => fields::label(reason),
+            Command::Break { reason, .. }
+            | Command::BreakGrant { reason, .. }
+            | Command::EndLockDelay { reason, .. } => fields::label(reason),
             Command::Proclaim { key, value, .. } => fields::proclaim(key, value),
             Command::BreakDeadlock(ask) => fields::break_deadlock(ask),
             Command::Configure(ask) => fields::configure(ask),
@@ -378,7 +384,8 @@ impl Query {
             | Query::UnfilteredJobs { .. }
             | Query::Jobs { .. }
             | Query::JobsToSave { .. }
-            | Query::Waits { .. } => QueryTarget::Each,
+            | Query::Waits { .. }
+            | Query::LockWaits { .. } => QueryTarget::Each,
         }
     }
 
@@ -416,7 +423,7 @@ impl Query {
             | Query::Jobs { prefix, after, .. }
             | Query::Services { prefix, after, .. } => prefix.len() + text(after),
             Query::Webhooks { after, .. } | Query::JobsToSave { after } => text(after),
-            Query::Waits { after } => after.as_ref().map_or(0, name),
+            Query::Waits { after } | Query::LockWaits { after } => after.as_ref().map_or(0, name),
             Query::Fence { checks } => checks.iter().map(|(key, _)| limits::REQUEST_FIXED_BYTES + name(key)).sum(),
             Query::Evaluate { txn, first, .. } => txn.bytes() + name(first),
             Query::Events { patterns, .. } => pattern_bytes(patterns),
@@ -453,6 +460,7 @@ impl Query {
             | Query::Webhook { .. }
             | Query::DeadLetters { .. }
             | Query::Waits { .. }
+            | Query::LockWaits { .. }
             | Query::Tree { .. }
             | Query::TxnEnded { .. }
             | Query::History { .. } => true,

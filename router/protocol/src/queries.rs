@@ -12,7 +12,7 @@ use crate::{
     commands::{jobs::JobRecord, txn::TxnId, webhooks::DeadLetter},
     event::{EventPage, NoEvents, PageTxns, Pattern, TxnMark},
     ids::*,
-    waits::Wait,
+    waits::{Wait, WaitPage},
 };
 
 /// A query to one shard.
@@ -231,6 +231,12 @@ pub enum Query {
         /// The request that waits.
         request: RequestId,
     },
+    /// A page of the waiters of all locks, whatever their sessions are. Candidates are left out, because they wait for as
+    /// long as their leader lives.
+    LockWaits {
+        /// Only of locks after this one.
+        after: Option<Key>,
+    },
 }
 
 /// The answer to a [`Query`] of the same name.
@@ -308,6 +314,8 @@ pub enum Answer {
         /// The shard's present revision.
         revision: Revision,
     },
+    /// In the order of the locks' names, each queue from its front.
+    LockWaits(WaitPage),
 }
 
 /// Selects the fields that a shard returns for each path of a scan, so that it copies only those that the caller needs.

@@ -61,6 +61,34 @@ pub enum Blockers {
     Nobody,
 }
 
+/// A page of the waiters of all locks in a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitPage {
+    /// The waits that fit.
+    pub waits: Vec<Wait>,
+    /// At most one for each lock of the page, as far as they fit.
+    pub obstacles: Vec<Obstacle>,
+    /// The numbers of the waits that may have more blockers than they list, or whose queue is longer than a page.
+    pub partial: Vec<u64>,
+    /// There are more waits.
+    pub more: bool,
+}
+
+/// A grant that blocks a waiter at another node of its hierarchy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Obstacle {
+    /// The lock that the waiter wants.
+    pub awaited: Name,
+    /// The lock of the grant, which is above or below it.
+    pub held: Name,
+    /// The holder's session.
+    pub session: SessionId,
+    /// The holder's client id.
+    pub holder: String,
+    /// The wall time of the grant.
+    pub acquired: WallMs,
+}
+
 /// Ends the wait of one session, to resolve a deadlock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BreakDeadlock {
@@ -120,6 +148,13 @@ impl Wait {
             Blockers::Waiter(_) | Blockers::Nobody => 1,
         };
         64 + self.key.name.as_str().len() + self.holder.len() + 28 * blockers
+    }
+}
+
+impl Obstacle {
+    /// An upper bound for its size in an answer, in bytes.
+    pub fn size(&self) -> usize {
+        48 + self.awaited.as_str().len() + self.held.as_str().len() + self.holder.len()
     }
 }
 

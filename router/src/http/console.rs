@@ -8,9 +8,10 @@
 //! | `GET /ui/…` | a file of the pages, from the binary |
 //! | `GET /ui/read?CALL` | the response to a read, shared with other open consoles for the request's `max-age` |
 //! | `/ui/call?CALL`, any method | the response to a call that is made for this request alone |
+//! | `POST /ui/diff` | the difference between two lists of lines |
 //!
 //! `CALL` is a path below `/api/v1` with its query. It is sent as the query because browsers rewrite the name `..` in a
-//! path, even if it is escaped. A read can also name one of the four documents in `views`. Neither these nor the routes
+//! path, even if it is escaped. A read can also name one of the documents in `views`. Neither these nor the routes
 //! are in the API's table: a row there is a promise for all later releases, and they change with the pages. Refusals
 //! have the API's codes.
 //!
@@ -20,6 +21,7 @@
 //! 3. A read-only console passes no change on.
 
 mod assets;
+mod diff;
 mod shared;
 mod views;
 
@@ -40,7 +42,7 @@ use tokio::{
 use wardlock_client::{Client, Error};
 use wardlock_wire::access::{Credential, Proof};
 
-use self::{shared::SharedReads, views::View};
+use self::{diff::Differ, shared::SharedReads, views::View};
 use super::{
     Gateway, Sites, Visitor,
     server::{self, GatewayHandler, RequestHandler},
@@ -133,6 +135,7 @@ impl Console {
             gateway,
             sites: Sites::new(&config.origins, config.tls.is_some()),
             reads: SharedReads::default(),
+            differ: Differ::default(),
         };
         server::listen(listener, Arc::new(handler), limit, shutdown, config).await;
         Ok(())
@@ -152,6 +155,14 @@ impl Console {
     }
 }
 
+/// A path below `/ui/` that is not a file.
+#[derive(PartialEq, Eq)]
+enum Endpoint {
+    Read,
+    Call,
+    Diff,
+}
+
 type ApiHandler = Arc<GatewayHandler<Client>>;
 
 struct ConsoleHandler {
@@ -160,6 +171,7 @@ struct ConsoleHandler {
     gateway: Gateway<Client>,
     sites: Sites,
     reads: SharedReads<(Credential, Uri, Duration), Response<Bytes>>,
+    differ: Differ,
 }
 
 impl RequestHandler for Arc<ConsoleHandler> {
@@ -216,9 +228,10 @@ impl ConsoleHandler {
         }
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
         let unknown = || Code::UnknownPath.because("the console has no such file or call; it is at /ui/");
-        let is_shared = match head.uri.path() {
-            "/ui/read" if is_read => true,
-            "/ui/call" => false,
+        let endpoint = match head.uri.path() {
+            "/ui/read" if is_read => Endpoint::Read,
+            "/ui/call" => Endpoint::Call,
+            "/ui/diff" if head.method == Method::POST => Endpoint::Diff,
             path => {
                 let file = assets::respond(path).filter(|_| is_read).ok_or_else(unknown)?;
                 return Ok(close_for_stranger(visitor, file));
@@ -228,8 +241,12 @@ impl ConsoleHandler {
             Some(key) => check_key(&head.headers, key)?,
             None => visitor.clone(),
         };
+        if endpoint == Endpoint::Diff {
+            let reply = self.differ.answer(self.gateway.api(), visitor.credential(&head.headers), body).await;
+            return Ok(respond(&visitor, reply));
+        }
         head.uri = api_uri(&head.uri).ok_or_else(unknown)?;
-        if is_shared {
+        if endpoint == Endpoint::Read {
             return Ok(self.read_shared(visitor, head).await);
         }
         if !is_read && self.console.mode == ConsoleMode::ReadOnly {
@@ -263,11 +280,7 @@ impl ConsoleHandler {
         let read = async move {
             let response = match view {
                 None => handler.api.answer(&visitor, request).await,
-                Some(view) => {
-                    let reply = view.answer(&handler.console, handler.gateway.api(), credential).await;
-                    let is_refused = reply.problem().is_some();
-                    if is_refused { close_for_stranger(&visitor, reply.into()) } else { reply.into() }
-                }
+                Some(view) => respond(&visitor, view.answer(&handler.console, handler.gateway.api(), credential).await),
             };
             buffer(response).await
         };
@@ -301,6 +314,11 @@ fn check_key(headers: &HeaderMap, key: &str) -> Result<Visitor, Problem> {
                 .because("this console needs its key: open the address that `wardlock console` printed"))
         }
     }
+}
+
+/// The response to a request that the console has answered by itself.
+fn respond(visitor: &Visitor, reply: Reply) -> Response {
+    if reply.problem().is_some() { close_for_stranger(visitor, reply.into()) } else { reply.into() }
 }
 
 /// A client without a valid credential must not occupy a connection.

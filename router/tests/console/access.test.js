@@ -5,7 +5,7 @@ import { statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
-import { button, sees, settled } from "./support/browser.js";
+import { button, sees, settled, signIn } from "./support/browser.js";
 import { Gateway } from "./support/gateway.js";
 import { setUp } from "./support/setup.js";
 
@@ -37,15 +37,6 @@ function keyOf(address) {
 /** @param {string} name */
 function createToken(name) {
   return cluster.run("access", "token", "create", name, "--ttl", "1h");
-}
-
-/**
- * @param {import("./support/browser.js").Page} page
- * @param {string} token
- */
-async function signIn(page, token) {
-  await page.getByLabel("Bearer token").fill(token);
-  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
 }
 
 test("files have a strict content policy and are cached, and other sites may only link to them", async () => {
@@ -148,8 +139,20 @@ test("with access control", async (t) => {
     const [ofPayments, ofSearch, anonymous] = await Promise.all([read(payments), read(search), read(undefined)]);
     assert.deepEqual([ofPayments.body.includes("search/1"), ofSearch.body.includes("search/1")], [false, true]);
     assert.equal(anonymous.status, 403);
-    for (const view of ["load", "vitals", "findings"])
+    assert.equal((await read(undefined, "/console/waits")).status, 403);
+    for (const view of ["load", "vitals", "findings", "drains"])
       assert.equal((await read(search, `/console/${view}`)).status, 403, view);
+  });
+
+  await t.test("only an identity that may read configuration can have texts compared", async () => {
+    const compare = (/** @type {string | undefined} */ token, body = '{"before": [1, 2], "after": [1, 3]}') =>
+      new Gateway(gateway.origin, token).send("POST", "/ui/diff", body);
+    assert.deepEqual(JSON.parse((await compare(payments)).body), [{ before: [1, 2], after: [1, 2] }]);
+    const refusals = await Promise.all([compare(search), compare(undefined), compare(payments, "[]")]);
+    assert.deepEqual(
+      refusals.map(({ status }) => status),
+      [403, 403, 422],
+    );
   });
 
   await t.test("wardlock console acts with the operator's certificate, for nobody without its key", async () => {

@@ -18,6 +18,7 @@ const INTERVALS = {
   nodes: [1],
   shards: [1],
   hottest: [1],
+  jobs: [5],
   lock: [1],
   sessions: [2],
 };

@@ -20,7 +20,7 @@ test("a page outlives one dead node, the loss of the majority, and their return"
   await sees(overview.getByRole("region", { name: "Findings" }).getByRole("heading"), /node 3/i);
 
   await cluster.kill(2);
-  await sees(overview, "Shards 1, 2, 3, 4, 5 have no leader.");
+  await sees(overview, "Shards 0, 1, 2, 3, 4, 5 have no leader.");
   await sees(overview, "The placement group and 5 shards (1, 2, 3, 4, 5) have no leader");
   // This page is opened without a majority, so its data comes from the last replica.
   const lock = await browser.open(gateway.page("locks/orders/42"));

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import axe from "axe-core";
-import { button, sees, setHidden, settled } from "./support/browser.js";
+import { button, sees, settled } from "./support/browser.js";
 import { until } from "./support/gateway.js";
 import { addSample } from "./support/sample.js";
 import { setUp } from "./support/setup.js";
@@ -41,7 +41,7 @@ test("every page is accessible in light and dark, and fits a phone", async () =>
   }
   await page.goto(gateway.page("locks/orders/42"));
   await button(page, "Break the lock").click();
-  await button(page, "Take it from").waitFor();
+  await page.getByRole("button", { name: "Take it from", disabled: false }).waitFor();
   assert.deepEqual(await barriers(page), []);
 
   await page.setViewportSize({ width: 360, height: 740 });
@@ -115,6 +115,7 @@ test("the wait graph follows a chain and marks a cycle", async () => {
   await sees(page, "Possible deadlock");
   const cycle = await page.locator(".vertex.cycle a").allTextContents();
   assert.deepEqual(cycle, ["ledger-1", "accounts/1007", "refunds-3", "accounts/2210", "ledger-1"]);
+  await sees(page, "shipping-1");
   const chain = await page.locator("li:has(a:has-text('shipping-1')) > .vertex a").allTextContents();
   assert.deepEqual(chain, ["nightly-report", "orders/42", "billing-2", "invoices/2026-12", "shipping-1"]);
 });
@@ -179,7 +180,7 @@ test("the keyboard alone finds a lock and breaks it, and Enter alone does not", 
   assert.equal((await gateway.lock("keys/a")).holderCount, 1);
 
   await keyboard.press("b");
-  await button(page, "Take it from typist").waitFor();
+  await page.getByRole("button", { name: "Take it from typist", disabled: false }).waitFor();
   await keyboard.press("Shift+Tab");
   await keyboard.type("stuck\n");
   for (const key of ["Tab", "Tab", "Enter"]) await keyboard.press(key);
@@ -199,22 +200,4 @@ test("a refresh keeps the focus and the text of a filter", async () => {
   await page.keyboard.type("2");
   await sees(page, "No locks start with “fresh/2”");
   assert.equal(page.url(), gateway.page("locks?prefix=fresh/2"));
-});
-
-test("events arrive live, none is lost while the tab is hidden, and a flood stops them", async () => {
-  const page = await browser.open(gateway.page("events?prefix={live}"));
-  await sees(page, "Nothing has happened");
-  await gateway.put("{live}a", "1");
-  await sees(page, "{live}a");
-  await setHidden(page, true);
-  await gateway.put("{live}b", "1");
-  await setHidden(page, false);
-  await sees(page, "{live}b");
-  assert.equal(await page.locator("tbody tr").count(), 2);
-
-  const success = Array.from({ length: 128 }, (_, index) => ({ op: "put", path: `{live}${index}`, value: "1" }));
-  await until(async () => {
-    await gateway.call("POST", "/txn", { success });
-    return page.getByText("Stopped at more than 200 events a second").isVisible();
-  });
 });

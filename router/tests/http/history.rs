@@ -125,6 +125,21 @@ async fn contended_locks_are_listed() {
     }
 }
 
+#[tokio::test]
+async fn an_operator_ends_only_a_lock_delay() {
+    let fake = Fake::new();
+    let by = Blocked { holders: vec![grant(8)], holder_count: 1, waiters: 0, lock_delay_until: None };
+    fake.will(Outcome::Cleared).will(Outcome::Held(by)).will(Outcome::Unsupported);
+    let mut body = json!({"reason": "it is off", "lockDelayOnly": true});
+    for expected in [200, 409, 422] {
+        assert_eq!(send(&fake.gateway(), "POST", "/api/v1/locks/a/break", body.to_string()).await.0, expected);
+    }
+    body["lockId"] = json!(grant(7).lock_id.to_string());
+    assert_eq!(send(&fake.gateway(), "POST", "/api/v1/locks/a/break", body.to_string()).await.0, 422);
+    let command = Command::EndLockDelay { key: Key::lock(name("a")), reason: "it is off".to_owned() };
+    assert_eq!(fake.asked(), vec![command; 3]);
+}
+
 /// The next holder keeps the lock.
 #[tokio::test]
 async fn an_operator_breaks_one_grant() {

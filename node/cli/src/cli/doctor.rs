@@ -12,14 +12,17 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 use clap::Args;
 use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
-use wardlock_client::{Client, Error, internal::node_metrics};
+use wardlock_client::{
+    Client, Error,
+    internal::{WaitReport, node_metrics, search_waits},
+};
 use wardlock_placement::NodeId;
 use wardlock_protocol::{Key, Kind, Object, Query, limits};
 use wardlock_wire::{Finding, Heat};
 
 use self::{
     diagnose::MANY,
-    diagnosis::{Diagnosis, Observations},
+    diagnosis::{Awaited, Diagnosis, Observations},
 };
 use super::{
     cluster::survey::Survey,
@@ -37,8 +40,8 @@ const STATUS: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(1);
 /// How many sessions and locks are checked.
 const CHECKED: u32 = 100;
-/// Maximum number of pages of locks with waiters that are read.
-const PAGES: usize = 10;
+/// Maximum number of locks with waiters that are read.
+const AWAITED: usize = 10_000;
 
 /// Check the cluster for problems, and explain how to fix them.
 ///
@@ -92,9 +95,6 @@ async fn examine(client: &Client) -> Result<(Diagnosis, Observations), Error> {
     }
     tokio::time::sleep(AGAIN).await;
     let mut after = look(client).await?;
-    if let (Ok(earlier), Ok(later)) = (&before.awaited, &mut after.awaited) {
-        diagnose::keep_lasting_waits(earlier, later);
-    }
     delays::keep_shortest(&before.delays, &mut after.delays);
     Ok((diagnose::diagnose(&after), after))
 }
@@ -136,21 +136,18 @@ async fn crowded(client: &Client) -> Result<Vec<Object>, Error> {
     join_all(held).await.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// The cluster's own search for deadlocks would not do, because it sees only serial sessions.
-async fn awaited(client: &Client) -> Result<Vec<Object>, Error> {
-    let mut locks: Vec<Object> = Vec::new();
-    for _ in 0..PAGES {
+async fn awaited(client: &Client) -> Result<Awaited, Error> {
+    let (mut locks, mut has_more) = (Vec::<Object>::new(), true);
+    while has_more && locks.len() < AWAITED {
         let (after, limit) = (locks.last().map(|lock| lock.key.name.to_string()), limits::PAGE as u32);
         let query =
             Query::List { kind: Kind::Lock, prefix: String::new(), held: Some(false), session: None, after, limit };
         let page = client.raw().list(query, TIMEOUT).await?;
-        let is_last = page.len() < limits::PAGE;
+        has_more = page.len() == limits::PAGE;
         locks.extend(page);
-        if is_last {
-            break;
-        }
     }
-    Ok(locks)
+    let search = if locks.is_empty() { WaitReport::default() } else { search_waits(client, TIMEOUT).await? };
+    Ok(Awaited { locks, has_more, search })
 }
 
 fn document(diagnosis: &Diagnosis) -> Value {

@@ -195,6 +195,7 @@ fn outcome(command: &Command, turn: usize) -> Outcome {
         Command::Release { .. } | Command::ReleaseHeld { .. } => Outcome::Released,
         Command::Renew { .. } | Command::Proclaim { .. } => Outcome::Renewed(grant(&key)),
         Command::Break { .. } | Command::BreakGrant { .. } => Outcome::Broken(vec![grant(&key)]),
+        Command::EndLockDelay { .. } => Outcome::Cleared,
         Command::Configure(_) => Outcome::Configured(Configured {
             version: Version(u64::MAX),
             revision: Revision(u64::MAX),

@@ -87,7 +87,8 @@ pub fn queries(data: &[u8]) {
             assert!(view.as_ref().is_none_or(|view| view.name == key.name), "{view:?} to {query:?}");
         }
         (Query::DeadLetters { .. }, Answer::DeadLetters(_)) => {}
-        (Query::Waits { after }, Answer::Waits { waits, .. }) => {
+        (Query::Waits { after }, Answer::Waits { waits, .. })
+        | (Query::LockWaits { after }, Answer::LockWaits(WaitPage { waits, .. })) => {
             assert!(waits.iter().all(|wait| after.as_ref().is_none_or(|after| wait.key > *after)));
             assert!(waits.windows(2).all(|pair| pair[0].key <= pair[1].key), "a list out of order");
         }

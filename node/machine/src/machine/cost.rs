@@ -36,7 +36,7 @@ impl Machine {
             Query::Events { after, .. } | Query::Changes { after, .. } => {
                 self.revision().0.saturating_sub(after.0).min(limits::EVENTS as u64) as usize
             }
-            Query::Waits { .. } => self.manager.counts.waiters as usize,
+            Query::Waits { .. } | Query::LockWaits { .. } => self.manager.counts.waiters as usize,
             Query::Tree { .. } => limits::PAGE.min(self.locks.len()),
             Query::DeadLetters { .. } => limits::DEAD_LETTERS,
             Query::Session { .. }

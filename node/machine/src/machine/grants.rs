@@ -243,13 +243,31 @@ impl Machine {
                 });
                 Outcome::Broken(broken).into()
             }
-            GrantStatus::Released | GrantStatus::Gone => {
-                match self.locks.find(&key).filter(|at| self.locks.entry(*at).1.holder_count() > 0) {
-                    Some(at) => LazyOutcome::Blocked { waited: false, at: Some(at) },
-                    None => Outcome::Broken(Vec::new()).into(),
-                }
-            }
+            GrantStatus::Released | GrantStatus::Gone => self.nothing_to_break(&key),
             GrantStatus::Foreign => Outcome::Foreign.into(),
+        }
+    }
+
+    /// Ends a lock delay, if it still runs. The next waiter gets the lock in the same apply.
+    pub(crate) fn end_delay(&mut self, key: &Key, reason: &str, cx: &mut ApplyContext<'_>) -> LazyOutcome {
+        if !fields::label(reason) {
+            return Outcome::Limit(Limit::Field).into();
+        }
+        let Some(at) = self.locks.find(key).filter(|at| self.locks.entry(*at).1.closed.is_some()) else {
+            return self.nothing_to_break(key);
+        };
+        self.with_lock(at, |manager, entry| {
+            manager.end_lock_delay(entry);
+            manager.grant_next(entry, cx);
+        });
+        Outcome::Cleared.into()
+    }
+
+    /// The outcome of a break whose target has ended. It names the sessions that hold the lock now.
+    fn nothing_to_break(&self, key: &Key) -> LazyOutcome {
+        match self.locks.find(key).filter(|at| self.locks.entry(*at).1.holder_count() > 0) {
+            Some(at) => LazyOutcome::Blocked { waited: false, at: Some(at) },
+            None => Outcome::Broken(Vec::new()).into(),
         }
     }
 

@@ -138,6 +138,7 @@ impl Machine {
                 Answer::Services(self.service_list(prefix, after.as_deref(), viewer, page(*limit)))
             }
             Query::Waits { after } => self.waits(after.as_ref(), viewer),
+            Query::LockWaits { after } => Answer::LockWaits(self.lock_waits(after.as_ref(), viewer)),
             Query::Tree { key } => Answer::Tree(self.tree(&key.name, viewer)),
             Query::TxnEnded { id, .. } => Answer::TxnEnded(self.in_flight(*id).is_none()),
             Query::Sample { key, count, seed } => Answer::Sample(self.sample(key, *count, *seed)),

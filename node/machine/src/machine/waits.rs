@@ -14,6 +14,9 @@ use crate::{
     viewer::{Viewer, seen},
 };
 
+/// The part of an answer that is kept for the obstacles of its waits.
+const OBSTACLE_BYTES: usize = limits::ANSWER_BYTES / 4;
+
 impl Machine {
     /// A page of the waiters for locks for which a serial session waits, in the order of the locks' names, each queue
     /// from its front. Every deadlock is among them, because it reaches each of its locks through a waiting serial
@@ -31,8 +34,43 @@ impl Machine {
                 keys.take_while(move |key| key.kind == kind).map(|key| (&key.name, key))
             })
         });
-        let (mut waits, mut room) = (Vec::new(), limits::ANSWER_BYTES);
-        for (_, key) in waiting {
+        let WaitPage { waits, more, .. } = self.wait_page(waiting.map(|(_, key)| key), limits::ANSWER_BYTES);
+        Answer::Waits { waits, more }
+    }
+
+    /// A page of the waiters of all locks, for an operator.
+    pub(crate) fn lock_waits(&self, after: Option<&Key>, viewer: &dyn Viewer) -> WaitPage {
+        let kind = Kind::Lock;
+        if after.is_some_and(|after| after.kind != kind) {
+            return WaitPage::default();
+        }
+        let waiting = seen(viewer, kind, "", after.map(|after| after.name.as_str()), |from| {
+            let keys = self.manager.awaited.range(from.map(|name| Key { kind, name }));
+            keys.take_while(move |key| key.kind == kind).map(|key| (&key.name, key))
+        });
+        let mut page = self.wait_page(waiting.map(|(_, key)| key), limits::ANSWER_BYTES - OBSTACLE_BYTES);
+        let mut room = OBSTACLE_BYTES;
+        for queue in page.waits.chunk_by(|a, b| a.key == b.key) {
+            let mode = self.locks.get(&queue[0].key).and_then(Lock::mode_in_use);
+            let in_tree = matches!(mode, Some(Mode::Tree(_)));
+            let listed = if in_tree { limits::BLOCKERS_IN_TREE } else { limits::BLOCKERS };
+            let is_partial = |wait: &&Wait| matches!(&wait.blockers, Blockers::All(grants) if grants.len() >= listed);
+            page.partial.extend(queue.iter().filter(is_partial).map(|wait| wait.arrival));
+            if in_tree
+                && let Some(obstacle) = queue.iter().find_map(|wait| self.obstacle(wait, viewer))
+                && let Some(left) = room.checked_sub(obstacle.size())
+            {
+                room = left;
+                page.obstacles.push(obstacle);
+            }
+        }
+        page
+    }
+
+    /// The queues of these locks, as far as they fit into `room` bytes.
+    fn wait_page<'a>(&self, keys: impl Iterator<Item = &'a Key>, mut room: usize) -> WaitPage {
+        let mut waits: Vec<Wait> = Vec::new();
+        for key in keys {
             let lock = self.locks.get(key).expect("invariant 6: a lock with a waiter is in use");
             let begun = waits.len();
             // A reservation does not wait. To other sessions it counts as a grant.
@@ -44,14 +82,33 @@ impl Machine {
                     // A page has all waiters of a lock or none, unless one queue is too long for a page.
                     None if begun > 0 => {
                         waits.truncate(begun);
-                        return Answer::Waits { waits, more: true };
+                        return WaitPage { waits, more: true, ..WaitPage::default() };
                     }
-                    None => return Answer::Waits { waits, more: true },
+                    None => {
+                        let partial = Vec::from_iter(waits.first().map(|first| first.arrival));
+                        return WaitPage { waits, partial, more: true, ..WaitPage::default() };
+                    }
                 }
                 waits.push(wait);
             }
         }
-        Answer::Waits { waits, more: false }
+        WaitPage { waits, ..WaitPage::default() }
+    }
+
+    /// The first grant of another lock that blocks a wait, and that the viewer sees.
+    fn obstacle(&self, wait: &Wait, viewer: &dyn Viewer) -> Option<Obstacle> {
+        let Blockers::All(grants) = &wait.blockers else { return None };
+        grants.iter().find_map(|(session, token)| {
+            let (key, lock) = self.locks.entry(*self.manager.grants.get(token)?);
+            let held = lock.holder(*token).filter(|_| *key != wait.key && viewer.sees_key(key))?;
+            Some(Obstacle {
+                awaited: wait.key.name.clone(),
+                held: key.name.clone(),
+                session: *session,
+                holder: self.manager.holder(&held.ask).id().to_owned(),
+                acquired: held.acquired,
+            })
+        })
     }
 
     fn wait(&self, key: &Key, lock: &Lock, waiter: &Waiter, before: Option<&Waiter>) -> Wait {

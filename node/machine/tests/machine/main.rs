@@ -23,4 +23,5 @@ mod sets;
 mod steps;
 mod trees;
 mod txns;
+mod waits;
 mod webhooks;

@@ -182,6 +182,7 @@ impl Model {
             Command::Renew { request, key, lock_id, lease } => self.renew(*request, key, *lock_id, *lease, seen),
             Command::Break { key, reason } => self.break_open(key, reason),
             Command::BreakGrant { key, lock_id, reason } => self.break_one(key, *lock_id, reason, seen),
+            Command::EndLockDelay { .. } => panic!("the tests of breaks cover it"),
             Command::Cancel { session, request, key } => self.cancel(*session, *request, key),
             Command::Retract { session, request, key } => self.retract(*session, *request, key),
             Command::BreakDeadlock(ask) => self.break_deadlock(ask),

@@ -120,6 +120,7 @@ impl Model {
             | Query::Waiter { .. }
             | Query::Sample { .. }
             | Query::Waits { .. }
+            | Query::LockWaits { .. }
             | Query::Tree { .. }
             | Query::History { .. }
             | Query::UnfilteredJobs { .. }

@@ -22,7 +22,13 @@ pub(super) fn counts(op: &Op, covers: impl Fn(Option<&str>) -> bool, owns: impl 
         Op::Watch { .. } | Op::LeaderQuery(_) | Op::KeepAlive { .. } | Op::ReadIndex | Op::Backup(_) => return false,
     };
     match (query, query.target()) {
-        (Query::TxnEnded { .. } | Query::Waits { after: Some(_) } | Query::JobsToSave { .. }, _) => false,
+        (
+            Query::TxnEnded { .. }
+            | Query::Waits { after: Some(_) }
+            | Query::LockWaits { after: Some(_) }
+            | Query::JobsToSave { .. },
+            _,
+        ) => false,
         // It follows a list or the opening of a watch.
         (Query::Changes { .. }, _) => false,
         (
@@ -58,6 +64,7 @@ fn begins_call(command: &Command, covers: impl Fn(Option<&str>) -> bool) -> bool
         | Command::ApplyTxn(_)
         | Command::Break { .. }
         | Command::BreakGrant { .. }
+        | Command::EndLockDelay { .. }
         | Command::DropWebhook { .. }
         | Command::RecordKey { .. } => false,
         Command::Reserve(ask) if ask.continues_call() => false,

@@ -23,6 +23,7 @@ pub(crate) mod comparison;
 mod deadlocks;
 mod members;
 mod stats;
+pub(crate) mod wait_search;
 
 pub use wardlock_placement::{Order as MembershipChange, Progress as Membership};
 pub use wardlock_protocol::{SessionView, Wait, WebhookView};

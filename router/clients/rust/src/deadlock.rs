@@ -17,15 +17,16 @@
 //!
 //! Waits also end by timeout, so a deadlock may be over when its victim hears of it. The promise is that no victim is
 //! chosen without a deadlock.
+//!
+//! For an operator, [`find_possible`] leaves out rule 2: there a session counts as stuck if any of its waits is.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, VecDeque},
-};
+mod graph;
 
-use wardlock_protocol::{
-    Blockers, BreakDeadlock, DeadlockCycle, DeadlockStep, SessionId, ShardId, Token, Wait, limits,
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use wardlock_protocol::{Blockers, BreakDeadlock, DeadlockCycle, SessionId, ShardId, Token, Wait};
+
+use self::graph::{Certainty, Graph};
 
 /// The identity of a wait: its shard and its number there.
 pub(crate) type WaitId = (ShardId, u64);
@@ -87,175 +88,28 @@ impl Deadlock {
 /// Finds the deadlocks, one for each group of connected cycles, in the order of their victims. After the victim's wait
 /// has ended, the next search finds the cycles that remain.
 pub fn find(seen: &WaitSnapshot) -> Vec<Deadlock> {
-    let graph = Graph::new(seen);
+    let graph = Graph::new(seen, Certainty::Certain);
     let mut found = Vec::new();
     for knot in graph.strongly_connected() {
         let serial = knot.iter().copied().filter(|wait| graph.waits[*wait].1.serial);
         // A cycle needs a serial session: queues alone have an order.
         let Some(victim) = serial.max_by_key(|wait| graph.rank(*wait)) else { continue };
-        let cycle = graph.shortest_cycle(victim, &knot);
-        found.push(Deadlock { victim: *graph.waits[victim].0, circle: cycle });
+        let circle = graph.describe(&graph.shortest_cycle(victim, &knot));
+        found.push(Deadlock { victim: *graph.waits[victim].0, circle });
     }
     found.sort_by_key(|deadlock| deadlock.victim);
     found
 }
 
-/// The waits that can never go on, and the edges between them.
-struct Graph<'a> {
-    waits: Vec<(&'a WaitId, &'a Wait)>,
-    /// For each wait, the stuck waits that block it; empty if it is not stuck itself.
-    next: Vec<Vec<usize>>,
-}
-
-impl<'a> Graph<'a> {
-    fn new(seen: &'a WaitSnapshot) -> Graph<'a> {
-        let waits: Vec<(&WaitId, &Wait)> = seen.0.iter().collect();
-        let index = |id: WaitId| waits.binary_search_by_key(&&id, |(known, _)| known).ok();
-        let mut of_session: BTreeMap<SessionId, Vec<usize>> = BTreeMap::new();
-        for (at, (_, wait)) in waits.iter().enumerate() {
-            of_session.entry(wait.session).or_default().push(at);
-        }
-        let mut stuck = vec![true; waits.len()];
-        let is_stuck = |session: SessionId, stuck: &[bool]| {
-            let serial = |at: usize| waits[at].1.serial;
-            of_session.get(&session).is_some_and(|all| all.iter().all(|at| stuck[*at]) && serial(all[0]))
-        };
-        let is_held = |at: usize, stuck: &[bool]| {
-            let (id, wait) = waits[at];
-            match &wait.blockers {
-                Blockers::Nobody => false,
-                Blockers::Waiter(arrival) => index((id.0, *arrival)).is_some_and(|before| stuck[before]),
-                Blockers::All(grants) => grants.iter().any(|(session, _)| is_stuck(*session, stuck)),
-                Blockers::Any(grants) => {
-                    !grants.is_empty() && grants.iter().all(|(session, _)| is_stuck(*session, stuck))
-                }
-            }
-        };
-        // A wait is checked again whenever one of its blockers can go on.
-        let mut held_by: Vec<Vec<usize>> = vec![Vec::new(); waits.len()];
-        for (at, (id, wait)) in waits.iter().enumerate() {
-            match &wait.blockers {
-                Blockers::Nobody => {}
-                Blockers::Waiter(arrival) => {
-                    if let Some(before) = index((id.0, *arrival)) {
-                        held_by[before].push(at);
-                    }
-                }
-                Blockers::All(grants) | Blockers::Any(grants) => {
-                    for before in grants.iter().filter_map(|(session, _)| of_session.get(session)).flatten() {
-                        held_by[*before].push(at);
-                    }
-                }
-            }
-        }
-        let mut doubtful: VecDeque<usize> = (0..waits.len()).collect();
-        while let Some(at) = doubtful.pop_front() {
-            if stuck[at] && !is_held(at, &stuck) {
-                stuck[at] = false;
-                doubtful.extend(&held_by[at]);
-            }
-        }
-        let mut next = vec![Vec::new(); waits.len()];
-        for (at, before) in held_by.iter().enumerate().filter(|(at, _)| stuck[*at]) {
-            for waiting in before.iter().filter(|waiting| stuck[**waiting]) {
-                let by_queue = matches!(waits[*waiting].1.blockers, Blockers::Waiter(_));
-                if by_queue || is_stuck(waits[at].1.session, &stuck) {
-                    next[*waiting].push(at);
-                }
-            }
-        }
-        Graph { waits, next }
-    }
-
-    /// Orders victims: the lowest priority first, then the youngest.
-    fn rank(&self, at: usize) -> impl Ord + use<> {
-        let (id, wait) = self.waits[at];
-        (Reverse(wait.priority), wait.since, *id)
-    }
-
-    /// Returns the sets of two or more waits in which each is reachable from every other. No wait has an edge to
-    /// itself.
-    ///
-    /// This is Tarjan's algorithm without recursion, because cycles can be long.
-    fn strongly_connected(&self) -> Vec<Vec<usize>> {
-        const NEW: usize = usize::MAX;
-        let (mut order, mut low) = (vec![NEW; self.waits.len()], vec![0; self.waits.len()]);
-        let (mut stack, mut on_stack, mut count) = (Vec::new(), vec![false; self.waits.len()], 0);
-        let mut knots = Vec::new();
-        for root in 0..self.waits.len() {
-            if order[root] != NEW {
-                continue;
-            }
-            let mut path = vec![(root, 0)];
-            while let Some((at, edge)) = path.pop() {
-                if edge == 0 {
-                    (order[at], low[at]) = (count, count);
-                    count += 1;
-                    stack.push(at);
-                    on_stack[at] = true;
-                }
-                if let Some(to) = self.next[at].get(edge).copied() {
-                    path.push((at, edge + 1));
-                    if order[to] == NEW {
-                        path.push((to, 0));
-                    } else if on_stack[to] {
-                        low[at] = low[at].min(order[to]);
-                    }
-                    continue;
-                }
-                if let Some((before, _)) = path.last() {
-                    low[*before] = low[*before].min(low[at]);
-                }
-                if low[at] == order[at] {
-                    let mut knot = Vec::new();
-                    while let Some(top) = stack.pop() {
-                        on_stack[top] = false;
-                        knot.push(top);
-                        if top == at {
-                            break;
-                        }
-                    }
-                    if knot.len() > 1 {
-                        knots.push(knot);
-                    }
-                }
-            }
-        }
-        knots
-    }
-
-    /// Returns a shortest cycle through a wait.
-    fn shortest_cycle(&self, from: usize, knot: &[usize]) -> DeadlockCycle {
-        let knot: BTreeSet<usize> = knot.iter().copied().collect();
-        let mut came: BTreeMap<usize, usize> = BTreeMap::new();
-        let mut queue = VecDeque::from([from]);
-        'all: while let Some(at) = queue.pop_front() {
-            for to in self.next[at].iter().filter(|to| knot.contains(to)) {
-                if !came.contains_key(to) {
-                    came.insert(*to, at);
-                    queue.push_back(*to);
-                }
-                if *to == from {
-                    break 'all;
-                }
-            }
-        }
-        let mut back = Vec::new();
-        let mut at = from;
-        while let Some(before) = came.get(&at) {
-            back.push(*before);
-            at = *before;
-            if at == from {
-                break;
-            }
-        }
-        let length = back.len() as u32;
-        let step = |at: usize| {
-            let wait = self.waits[at].1;
-            DeadlockStep { session: wait.session, holder: wait.holder.clone(), key: wait.key.clone() }
-        };
-        DeadlockCycle { steps: back.into_iter().rev().take(limits::CIRCLE).map(step).collect(), length }
-    }
+/// Finds the cycles that are deadlocks unless a session releases a lock while it waits. There is one for each group of
+/// connected cycles, and it starts at an old wait, so that each search describes it in the same way.
+pub(crate) fn find_possible(seen: &WaitSnapshot) -> Vec<DeadlockCycle> {
+    let graph = Graph::new(seen, Certainty::Possible);
+    let cycles = graph.strongly_connected().into_iter().filter_map(|knot| {
+        let oldest = knot.iter().copied().min_by_key(|wait| graph.rank(*wait))?;
+        Some(graph.describe(&graph.without_bystanders(graph.shortest_cycle(oldest, &knot))))
+    });
+    cycles.collect()
 }
 
 #[cfg(test)]

@@ -117,6 +117,7 @@ pub mod internal {
         admin::{
             cluster::{BusiestClients, busiest_clients, delays, finalize, node_metrics, send_heartbeat},
             comparison::compare_replicas,
+            wait_search::{WaitReport, search_waits},
         },
         background::in_background,
         client::with_clocks,

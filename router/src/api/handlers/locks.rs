@@ -80,6 +80,8 @@ pub(crate) struct BreakLockRequest {
     reason: types::Label,
     /// Breaks only this grant. By default all current holders lose the lock.
     lock_id: Option<types::LockId>,
+    /// Ends only the lock delay, and takes the lock from nobody. Cannot be combined with `lockId`.
+    lock_delay_only: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -186,18 +188,27 @@ impl<B: Backend> Api<B> {
 
     pub(crate) async fn break_lock(&self, name: Name, request: BreakLockRequest, call: &Call<'_>) -> CallResult {
         let (key, reason) = (Key::lock(name.clone()), request.reason.0);
+        let is_delay_only = request.lock_delay_only == Some(true);
         let command = match request.lock_id.value() {
+            Some(_) if is_delay_only => {
+                return Err(Problem::field("lockDelayOnly", "lockDelayOnly cannot be combined with lockId"));
+            }
             Some(lock_id) => Command::BreakGrant { key, lock_id, reason },
             None => {
                 self.admit_once(call, "break", &name).await?;
-                Command::Break { key, reason }
+                if is_delay_only { Command::EndLockDelay { key, reason } } else { Command::Break { key, reason } }
             }
         };
         match self.backend().write(command, call.left()).await? {
             Outcome::Broken(grants) if grants.is_empty() => Err(not_held(&name)),
             Outcome::Cleared => Reply::ok(&Broken { success: true, broken: Vec::new() }),
+            Outcome::Unsupported => Err(Problem::field(
+                "lockDelayOnly",
+                "a lock delay can be ended alone only after `wardlock cluster finalize`; use `wardlock lock break`",
+            )),
             Outcome::Held(by) => {
-                let detail = "this grant has ended, and other sessions hold the lock now; nothing was changed";
+                let ended = if is_delay_only { "the lock delay" } else { "this grant" };
+                let detail = format!("{ended} has ended, and other sessions hold the lock now; nothing was changed");
                 Err(outcome::refused(Code::Held, detail).blocked_by(by))
             }
             Outcome::Broken(grants) => {

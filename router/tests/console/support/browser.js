@@ -1,9 +1,8 @@
-// Drives the Chromium that is installed, and watches every page for what must never happen.
+// Drives a browser, and watches every page for what must never happen.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
-import { chromium } from "playwright-core";
 import { TIMEOUT_MS } from "./gateway.js";
+import { launch } from "./launch.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -18,8 +17,7 @@ export class Browser {
   }
 
   static async launch() {
-    const executablePath = process.env.CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"]).toString().trim();
-    return new Browser(await chromium.launch({ executablePath, args: ["--disable-gpu"] }));
+    return new Browser(await launch());
   }
 
   /**
@@ -28,7 +26,7 @@ export class Browser {
    * @param {import("playwright-core").BrowserContextOptions} [options]
    */
   async open(address, options = {}) {
-    const context = await this.#browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
+    const context = await this.#browser.newContext({ viewport: { width: 1280, height: 720 }, ...options });
     context.setDefaultTimeout(TIMEOUT_MS);
     context.on("weberror", (error) => this.#incidents.push(String(error.error().stack)));
     context.on("console", (message) => {
@@ -72,6 +70,15 @@ export function sees(scope, text) {
  */
 export function button(page, name) {
   return page.getByRole("button", { name });
+}
+
+/**
+ * @param {Page} page
+ * @param {string} token
+ */
+export async function signIn(page, token) {
+  await page.getByLabel("Bearer token").fill(token);
+  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
 }
 
 /**

@@ -42,7 +42,7 @@ export class Cluster {
       "certs",
       "--dir",
       "certs",
-      "--client",
+      "--client=localhost",
       ...[1, 2, 3, 4].flatMap((id) => ["--node", `${id}=localhost`]),
     );
     await Promise.all(FOUNDERS.map((id) => cluster.startNode(id)));
@@ -70,10 +70,7 @@ export class Cluster {
   async startNode(id, ...flags) {
     const peers = FOUNDERS.map((founder) => `${founder}=${this.#address(founder)}`).join(",");
     const members = FOUNDERS.includes(id) ? `--peers ${peers} --shards ${this.#shards}` : `--join ${this.#address(1)}`;
-    const listeners = `--listen-quic ${this.#address(id)} --listen-http ${this.#address(id)}`;
-    // Long timeouts keep a busy test machine from causing elections.
-    const tuning = "--election-min-ms 1500 --election-max-ms 2000 --disk-reserve-mib 1 --disk-low-mark-mib 2";
-    const command = `node --node ${id} --data-dir data-${id} --exit-with-stdin ${members} ${listeners} ${tuning}`;
+    const command = `node --data-dir data-${id} ${members} ${this.#nodeFlags(id)}`;
     await this.#serve(id, [...command.split(" "), ...flags]);
   }
 
@@ -84,6 +81,26 @@ export class Cluster {
   async startRouter(id, ...flags) {
     await this.#serve(id, ["router", "--join", this.#address(1), "--listen-http", this.#address(id), ...flags]);
     return this.gateway(id);
+  }
+
+  /**
+   * Starts a router that serves HTTPS, as one does that listens beyond loopback. Returns its origin.
+   * @param {number} id
+   */
+  async startSecureRouter(id) {
+    const origin = `https://localhost:${this.#firstPort + id}`;
+    // The probes get the next port, so the gateway after this one must stay unused.
+    const listeners = ["--listen-http", `0.0.0.0:${this.#firstPort + id}`, "--listen-probes", this.#address(id + 1)];
+    await this.#serve(id + 1, ["router", "--join", this.#address(1), ...listeners], "/readyz");
+    return origin;
+  }
+
+  /** Replaces the cluster by one that is restored from its backup, and has only node 1. */
+  async restore() {
+    await this.run("backup", "save", "backup");
+    await Promise.all(FOUNDERS.map((id) => this.kill(id)));
+    await this.run("backup", "restore", "backup", "--data-dir", "restored", "--stopped-at", "now", "--wait", "0");
+    await this.#serve(1, `node --data-dir restored ${this.#nodeFlags(1)}`.split(" "));
   }
 
   /**
@@ -133,6 +150,14 @@ export class Cluster {
     return `127.0.0.1:${this.#firstPort + id}`;
   }
 
+  /** @param {number} id */
+  #nodeFlags(id) {
+    const listeners = `--listen-quic ${this.#address(id)} --listen-http ${this.#address(id)}`;
+    // Long timeouts keep a busy test machine from causing elections.
+    const tuning = "--election-min-ms 1500 --election-max-ms 2000 --disk-reserve-mib 1 --disk-low-mark-mib 2";
+    return `--node ${id} --exit-with-stdin ${listeners} ${tuning}`;
+  }
+
   /** @param {Record<string, string>} [variables] */
   #options(variables) {
     const settings = { WARDLOCK_CERTS: "certs", WARDLOCK_CLUSTER: "production" };
@@ -156,12 +181,15 @@ export class Cluster {
    * @param {number} id
    * @param {string[]} args
    */
-  async #serve(id, args) {
+  async #serve(id, args, probe = "/api/v1/readyz") {
     const child = this.#spawn(String(id), args);
     const isReady = () =>
       this.gateway(id)
-        .get("/readyz")
-        .then(Boolean, () => false);
+        .send("GET", probe)
+        .then(
+          ({ status }) => status === 200,
+          () => false,
+        );
     await until(async () => {
       if (child.exitCode !== null) throw new Error(readFileSync(join(this.dir, `${id}.log`), "utf8"));
       return isReady();

@@ -132,7 +132,22 @@ export class Gateway {
   async enqueue(sessionId, lock, fields = {}) {
     // The wait fails when the test ends its session or the cluster.
     this.acquire(sessionId, lock, { wait: 600, ...fields }).catch(() => {});
-    await until(async () => (await this.lock(lock)).queue.some((waiter) => waiter.sessionId === sessionId));
+    await until(async () => {
+      // In a hierarchy, the lock itself can be free until the request arrives.
+      const known = await this.lock(lock).catch(() => null);
+      return known?.queue.some((waiter) => waiter.sessionId === sessionId) ?? false;
+    });
+  }
+
+  /**
+   * Returns when a holder waits to get its lock exclusively.
+   * @param {string} lock
+   * @param {string} lockId
+   */
+  async upgrade(lock, lockId) {
+    const path = `/locks/${encodeURIComponent(lock)}/convert`;
+    this.call("POST", path, { lockId, mode: "exclusive", wait: 600 }).catch(() => {});
+    await until(async () => (await this.lock(lock)).queue.some((waiter) => lockId.startsWith(waiter.sessionId)));
   }
 
   /**

@@ -378,6 +378,7 @@ pub fn is_urgent(op: &Op) -> bool {
             | Command::Claim { .. }
             | Command::Break { .. }
             | Command::BreakGrant { .. }
+            | Command::EndLockDelay { .. }
             | Command::FinishRun(_)
             | Command::ConfirmRun { .. }
             | Command::GiveBackJob(_)

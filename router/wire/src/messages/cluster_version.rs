@@ -17,7 +17,11 @@ impl Body {
             Some(Op::Read(query) | Op::Marked(query) | Op::Watch { query, .. } | Op::Stale { query, .. })
                 if matches!(
                     query,
-                    Query::Values { .. } | Query::Changes { .. } | Query::Evaluate { .. } | Query::Waiter { .. }
+                    Query::Values { .. }
+                        | Query::Changes { .. }
+                        | Query::Evaluate { .. }
+                        | Query::Waiter { .. }
+                        | Query::LockWaits { .. }
                 ) =>
             {
                 ClusterVersion::LATEST
@@ -55,6 +59,7 @@ pub fn min_cluster_version(command: &Command) -> ClusterVersion {
             ClusterVersion::LATEST
         }
         Command::Configure(Configure { change: Change::Store { .. }, .. }) => ClusterVersion::LATEST,
+        Command::EndLockDelay { .. } => ClusterVersion::LATEST,
         _ => ClusterVersion::OLDEST,
     }
 }

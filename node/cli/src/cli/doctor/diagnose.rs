@@ -13,7 +13,6 @@ use wardlock_placement::NodeId;
 use wardlock_protocol::{Millis, SessionId, WallMs};
 use wardlock_wire::SessionNearExpiry;
 
-pub(super) use self::waits::keep_lasting_waits;
 use super::diagnosis::{Diagnosis, NAMED, Observations};
 use crate::{
     cli::{cluster::survey::Look, view},

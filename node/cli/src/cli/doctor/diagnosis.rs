@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use wardlock_client::internal::WaitReport;
 use wardlock_placement::{NodeId, Progress};
 use wardlock_protocol::{Object, WallMs};
 use wardlock_wire::{Delays, Finding, SessionNearExpiry};
@@ -20,13 +21,23 @@ pub(super) struct Observations {
     pub(super) near_expiry: Result<Vec<SessionNearExpiry>, String>,
     /// The locks with many waiters.
     pub(super) crowded: Result<Vec<Object>, String>,
-    /// The locks with waiters, each with the front of its queue.
-    pub(super) awaited: Result<Vec<Object>, String>,
+    pub(super) awaited: Result<Awaited, String>,
     /// The round trips and fsync times that each node sees.
     pub(super) delays: Vec<(NodeId, Delays)>,
     /// The nodes with the setting `avoid_leadership`.
     pub(super) reluctant: BTreeSet<NodeId>,
     pub(super) now: WallMs,
+}
+
+/// The locks with waiters.
+#[derive(Default)]
+pub(super) struct Awaited {
+    /// Each has the front of its queue.
+    pub(super) locks: Vec<Object>,
+    /// There are more than were read.
+    pub(super) has_more: bool,
+    /// The search for deadlocks, which reads all waiters by itself.
+    pub(super) search: WaitReport,
 }
 
 /// The result of all checks.

@@ -1,7 +1,7 @@
 //! Tests that every cycle is found with one victim, and that every victim is part of a cycle.
 
 use proptest::{collection::vec, prelude::*};
-use wardlock_protocol::{Incarnation, Key, Name, WallMs};
+use wardlock_protocol::{DeadlockStep, Incarnation, Key, Name, WallMs, limits};
 
 use super::*;
 
@@ -110,6 +110,32 @@ fn separate_cycles_have_a_victim_each_and_connected_ones_share_one() {
     assert_eq!(victims(&seen(apart)), [session(3), session(1)]);
     let knot = vec![wait(0, 0, on(&[1, 2])), wait(1, 1, on(&[0])), wait(2, 2, on(&[0]))];
     assert_eq!(victims(&seen(knot)), [session(2)]);
+}
+
+/// The clients of each possible deadlock, among sessions that are not serial and wait in one shard.
+fn suspects(waits: Vec<Wait>) -> Vec<String> {
+    let mut seen = WaitSnapshot::default();
+    seen.add(ShardId(1), waits.into_iter().map(|wait| Wait { serial: false, ..wait }).collect());
+    assert_eq!(find(&seen), []);
+    let clients = |cycle: DeadlockCycle| Vec::from_iter(cycle.steps.into_iter().map(|step| step.holder)).join(" ");
+    find_possible(&seen).into_iter().map(clients).collect()
+}
+
+#[test]
+fn a_possible_deadlock_needs_no_serial_session_and_names_no_bystander() {
+    let other_thread = wait(0, 1, on(&[7]));
+    assert_eq!(suspects(vec![wait(0, 0, on(&[1])), other_thread, wait(1, 2, on(&[0]))]), ["c0 c1"]);
+    assert!(suspects(vec![wait(0, 0, any(&[1, 9])), wait(1, 1, on(&[0]))]).is_empty(), "a holder of the permits works");
+
+    let mut waits = vec![wait(100, 0, on(&[1])), wait(0, 100, Blockers::Waiter(99)), wait(1, 101, on(&[0]))];
+    waits.extend((1..100).map(|place| wait(100 + place, place.into(), Blockers::Waiter(u64::from(place) - 1))));
+    assert_eq!(suspects(waits), ["c1 c0"]);
+}
+
+#[test]
+fn two_sessions_with_many_waits_for_each_other_make_one_cycle() {
+    let waits = (0..20_000).map(|arrival| wait(arrival % 2, arrival.into(), on(&[1 - arrival % 2])));
+    assert_eq!(suspects(waits.collect()), ["c0 c1"]);
 }
 
 #[test]

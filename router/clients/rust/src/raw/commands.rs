@@ -35,7 +35,7 @@ impl<'a> Raw<'a> {
     }
 
     /// Sends a command to the shard of its key, or to its session's home if it has no key. Every command is retried
-    /// until its outcome is known, except [`Command::Break`] and [`Command::BreakGrant`], which must not run twice.
+    /// until its outcome is known, except an operator's breaks, such as [`Command::Break`], which must not run twice.
     pub fn write(
         self,
         command: Command,

@@ -178,7 +178,10 @@ impl ShardRequest {
     /// Whether running the request twice has the same effect as once. This holds for every command with a request id,
     /// or that names what it ends or begins, and so for all but an operator's break.
     pub(crate) fn is_repeatable(&self) -> bool {
-        !matches!(self.operation(), Some(Op::Write(Command::Break { .. } | Command::BreakGrant { .. })))
+        !matches!(
+            self.operation(),
+            Some(Op::Write(Command::Break { .. } | Command::BreakGrant { .. } | Command::EndLockDelay { .. }))
+        )
     }
 
     pub(crate) fn is_urgent(&self) -> bool {

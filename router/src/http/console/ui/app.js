@@ -10,18 +10,21 @@ import { listenForKeys } from "./frame/keyboard.js";
 import { revealCurrentSection, sidebar, topBar } from "./frame/navigation.js";
 import { SECTIONS } from "./frame/sections.js";
 import { restoreTheme } from "./frame/theme.js";
-import { caller } from "./lib/access.js";
-import { takeKeyFromAddress } from "./lib/credentials.js";
+import { caller, hasLostRights } from "./lib/access.js";
+import { followOtherTabs, takeKeyFromAddress } from "./lib/credentials.js";
 import { escapeHidden, h, patch } from "./lib/dom.js";
 import { currentRoute, href } from "./lib/routes.js";
-import { draw, poll, start } from "./lib/store.js";
+import { draw, isRejected, poll, start } from "./lib/store.js";
 import { searchPage } from "./pages/search.js";
+import { closeDialog, dismissDialog } from "./parts/dialog.js";
 import { empty, heading, pending, sheet } from "./parts/layout.js";
 import { hideSecrets } from "./parts/secrets.js";
 
 const root = document.querySelector("#app") ?? document.body;
 
 let drawnPage = "";
+/** @type {Api.Caller | undefined} */
+let drawnFor;
 
 function render() {
   const route = currentRoute();
@@ -30,6 +33,8 @@ function render() {
   drawnPage = pageKey;
   const section = SECTIONS.find(({ id }) => id === route.section);
   const identity = caller();
+  if (isRejected() || hasLostRights(drawnFor, identity.data)) forgetSecrets();
+  drawnFor = identity.data;
   const needsToken = identity.error?.status === 401 || identity.data?.rules?.length === 0;
   /** @type {Resource<Api.Cluster>} */
   const cluster = needsToken ? {} : poll("/cluster", { everyMs: 10_000 });
@@ -55,9 +60,15 @@ function page(route) {
   return route.name !== null && section.detail ? section.detail(route.name, route) : section.list(route);
 }
 
+/** A dialog lives outside the page, so a drawing does not remove what it shows. */
+function forgetSecrets() {
+  closeDialog();
+  hideSecrets();
+}
+
 function navigate() {
   takeKeyFromAddress();
-  document.querySelector("dialog")?.close();
+  dismissDialog();
   const before = document.querySelector("main");
   draw();
   if (before?.isConnected) return;
@@ -67,6 +78,7 @@ function navigate() {
 }
 
 takeKeyFromAddress();
+followOtherTabs(forgetSecrets);
 restoreTheme();
 listenForKeys();
 addEventListener("hashchange", navigate);

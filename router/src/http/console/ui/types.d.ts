@@ -15,7 +15,7 @@ declare namespace Api {
     sessionTtl: number;
     permits?: number;
   };
-  type Waiter = Party & { priority: number; waitingSince: string; expectedAt?: string };
+  type Waiter = Party & { priority: number; waitingSince: string; expectedAt?: string; hierarchy?: boolean };
   type PastHolder = Party & {
     lockId: string;
     fencingToken: number;
@@ -151,7 +151,18 @@ declare namespace Api {
   type Clients = { clients: ClientRates[]; missingNodes: number[] };
   type Finding = { code: string; what: string; why: string; do: string };
   type Report = { healthy: boolean; findings: Finding[]; notes: Finding[]; fine: string[]; unknown: string[] };
+  /** Each client waits for the next, and the last for the first. A long cycle has only its first steps. */
+  type Cycle = { steps: { holder: string; sessionId: string; waitsFor: string }[]; length: number };
+  /** A grant that is in the way of a lock's waiters. In a hierarchy, `lockName` can be above or below that lock. */
+  type Blocker = { lockName: string; holder: string; sessionId: string; acquiredAt: string };
+  type Waits = { cycles: Cycle[]; obstacles: (Blocker & { awaited: string })[]; incomplete: string | null };
+  type Drains = { declined: { id: number; why: string }[] };
+  /** Lines that were replaced. Each range ends behind its last line, and can be empty. */
+  type LineChange = { before: [number, number]; after: [number, number] };
 }
+
+/** A configuration value. The text is null if it is not UTF-8, and the type is null if there is no value. */
+type Value = { text: string | null; contentType: string | null };
 
 /** The content of an element. Strings always become text, and `false`, `null` and `undefined` are left out. */
 type Child = Node | string | number | false | null | undefined | Child[];

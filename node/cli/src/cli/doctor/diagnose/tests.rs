@@ -4,17 +4,19 @@ mod availability;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use wardlock_client::internal::WaitReport;
 use wardlock_placement::{
     Blocked, ClusterVersion, DiskId, Epoch, Group, GroupId, MoveProgress, Node, Progress, Range, Replica, ReplicaId,
     ShardMap,
 };
 use wardlock_protocol::{
-    Grant, Key, LockId, Metadata, Mode, Name, Object, Revision, SessionId, SessionView, Token, Waiting,
+    DeadlockCycle, DeadlockStep, Grant, Key, LockId, Metadata, Mode, Name, Object, Obstacle, Revision, SessionId,
+    SessionView, Token, Waiting,
 };
 use wardlock_wire::{Delays, Finding, GroupStatus, KeepAliveStats, LimitFill, NodeHealth, Status, Vitals};
 
 use super::*;
-use crate::cli::cluster::survey::Survey;
+use crate::cli::{cluster::survey::Survey, doctor::diagnosis::Awaited};
 
 const NOW: WallMs = WallMs(1_765_792_800_000);
 const SESSION: SessionId = SessionId(1 << 112 | 7);
@@ -28,7 +30,7 @@ struct Scene {
     lags: BTreeMap<(GroupId, NodeId), u64>,
     near_expiry: Vec<SessionNearExpiry>,
     crowded: Vec<Object>,
-    awaited: Vec<Object>,
+    awaited: Awaited,
     progress: Progress,
     delays: Vec<(NodeId, Delays)>,
     reluctant: BTreeSet<NodeId>,
@@ -73,7 +75,7 @@ fn healthy() -> Scene {
         lags: BTreeMap::new(),
         near_expiry: vec![session(3_500, 100)],
         crowded: Vec::new(),
-        awaited: Vec::new(),
+        awaited: Awaited::default(),
         progress: Progress::default(),
         delays: Vec::new(),
         reluctant: BTreeSet::new(),
@@ -417,7 +419,30 @@ fn a_node_that_is_not_ready_for_no_other_reason_is_reported() {
 }
 
 #[test]
-fn cycles_of_any_sessions_and_long_waits_for_locks_are_reported() {
+fn a_deadlock_is_reported_with_a_lock_that_is_held() {
+    let [awaited, held] = ["{t}", "{t}/1"].map(|name| Name::new(name).unwrap());
+    let step = DeadlockStep { session: SESSION, holder: "ann".to_owned(), key: Key::lock(awaited.clone()) };
+    let obstacle = Obstacle { awaited, held, session: SESSION, holder: "ann".to_owned(), acquired: NOW };
+    let cycles = vec![DeadlockCycle { steps: vec![step; 2], length: 2 }];
+    let search = WaitReport { cycles, obstacles: vec![obstacle], incomplete: None };
+    let diagnosis = Scene { awaited: Awaited { search, ..Awaited::default() }, ..healthy() }.diagnosis();
+    let [finding] = diagnosis.findings.as_slice() else { panic!("{diagnosis:?}") };
+    assert_eq!(finding.code, "possible-deadlock");
+    assert!(finding.act.contains("{t}/1"), "{finding:?}");
+}
+
+#[test]
+fn an_incomplete_search_does_not_rule_out_deadlocks_and_stuck_queues() {
+    let search = WaitReport { incomplete: Some("too many".to_owned()), ..WaitReport::default() };
+    for awaited in [Awaited { search, ..Awaited::default() }, Awaited { has_more: true, ..Awaited::default() }] {
+        let diagnosis = Scene { awaited, ..healthy() }.diagnosis();
+        assert_eq!(diagnosis.unseen.len(), 1);
+        assert!(!diagnosis.fine.concat().contains("no deadlock"), "{:?}", diagnosis.fine);
+    }
+}
+
+#[test]
+fn long_waits_for_locks_are_reported() {
     let locks = |seconds: u64, edges: &[(u128, u128)]| -> Vec<Object> {
         let waiter = |session: u128| Waiting {
             session: SessionId(session),
@@ -431,13 +456,7 @@ fn cycles_of_any_sessions_and_long_waits_for_locks_are_reported() {
         };
         edges.iter().map(|(from, to)| Object { queue: vec![waiter(*from)], ..held_by(SessionId(*to)) }).collect()
     };
-    let codes = |awaited| Scene { awaited, ..healthy() }.codes().join(" ");
-    let cycle = [(1, 2), (2, 3), (3, 4), (3, 9), (4, 2)];
-    for (seconds, expected) in [(5, "possible-deadlock"), (1, "")] {
-        let mut later = locks(seconds, &cycle);
-        keep_lasting_waits(&locks(5, &cycle), &mut later);
-        assert_eq!(codes(later), expected);
-    }
+    let codes = |locks| Scene { awaited: Awaited { locks, ..Awaited::default() }, ..healthy() }.codes().join(" ");
     assert_eq!(codes(locks(600, &[(1, 2), (2, 3), (4, 4)])), "");
     assert_eq!(codes(locks(601, &[(1, 2)])), "queue-stands");
     for (seconds, expected) in [(600, ""), (601, "queue-stands")] {

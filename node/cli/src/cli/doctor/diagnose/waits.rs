@@ -1,11 +1,10 @@
-//! Finds deadlocks, and queues that do not move.
+//! Reports deadlocks, and finds queues that do not move.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use wardlock_protocol::{DeadlockCycle, DeadlockStep, Mode, Object, SessionId, Waiting, WallMs, limits};
+use wardlock_client::internal::WaitReport;
+use wardlock_protocol::{Object, Obstacle, Waiting, WallMs};
 
 use crate::{
-    cli::doctor::diagnosis::{Diagnosis, Observations},
+    cli::doctor::diagnosis::{Awaited, Diagnosis, NAMED, Observations},
     common::output,
 };
 
@@ -19,33 +18,13 @@ fn waits(locks: &[Object]) -> impl Iterator<Item = Wait<'_>> {
     locks.iter().flat_map(|lock| lock.queue.iter().filter(|waiter| !waiter.reserved).map(move |waiter| (lock, waiter)))
 }
 
-/// Drops the waiters that the earlier look did not have. Tasks that share sessions form brief cycles all the time.
-pub(in crate::cli::doctor) fn keep_lasting_waits(earlier: &[Object], later: &mut [Object]) {
-    let known: BTreeSet<_> =
-        waits(earlier).map(|(lock, waiter)| (lock.key.name.clone(), waiter.session, waiter.since)).collect();
-    for lock in later {
-        lock.queue.retain(|waiter| known.contains(&(lock.key.name.clone(), waiter.session, waiter.since)));
-    }
-}
-
 pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
-    let locks = match &observed.awaited {
-        Ok(locks) => locks,
+    let Awaited { locks, has_more, search } = match &observed.awaited {
+        Ok(awaited) => awaited,
         Err(why) => return diagnosis.unseen.push(format!("deadlocks could not be checked: {why}")),
     };
     let before = diagnosis.findings.len();
-    if let Some(cycle) = cycle(locks) {
-        diagnosis.wrong(
-            "possible-deadlock",
-            format!("possible deadlock: {cycle}"),
-            "these clients wait for each other until one of them releases a lock or gives up",
-            format!(
-                "stop one of them, or run `wardlock lock break {} --reason …`; to prevent it, acquire locks in one order \
-                 or as a set",
-                output::word(cycle.steps[0].key.name.as_str())
-            ),
-        );
-    }
+    deadlocks(search, diagnosis);
     if let Some((lock, what)) = longest_wait(locks, observed.now).or_else(|| longest_hold(locks, observed.now)) {
         diagnosis.wrong(
             "queue-stands",
@@ -54,7 +33,38 @@ pub(super) fn check(observed: &Observations, diagnosis: &mut Diagnosis) {
             format!("check the holder, which `wardlock lock who {}` names", output::word(lock.key.name.as_str())),
         );
     }
-    diagnosis.fine_since(before, "no deadlock and no stuck queue".to_owned());
+    if let Some(why) = &search.incomplete {
+        diagnosis.unseen.push(format!("the search for deadlocks was incomplete: {why}"));
+    }
+    if *has_more {
+        diagnosis
+            .unseen
+            .push(format!("only the first {} locks with waiters were checked for stuck queues", locks.len()));
+    }
+    if search.incomplete.is_none() && !has_more {
+        diagnosis.fine_since(before, "no deadlock and no stuck queue".to_owned());
+    }
+}
+
+fn deadlocks(WaitReport { cycles, obstacles, .. }: &WaitReport, diagnosis: &mut Diagnosis) {
+    for (at, cycle) in cycles.iter().enumerate().take(NAMED) {
+        let Some(awaited) = cycle.steps.first().map(|step| &step.key.name) else { continue };
+        // In a hierarchy, the lock to break can be above or below the awaited one.
+        let is_in_cycle = |obstacle: &&Obstacle| cycle.steps.iter().any(|step| step.session == obstacle.session);
+        let obstacle = obstacles.iter().filter(is_in_cycle).find(|obstacle| obstacle.awaited == *awaited);
+        let unnamed = if at + 1 == NAMED { cycles.len() - NAMED } else { 0 };
+        let more = if unnamed > 0 { format!("; there are {unnamed} more") } else { String::new() };
+        diagnosis.wrong(
+            "possible-deadlock",
+            format!("possible deadlock: {cycle}{more}"),
+            "these clients wait for each other until one of them releases a lock or gives up",
+            format!(
+                "stop one of them, or run `wardlock lock break {} --reason …`; to prevent it, acquire locks in one order \
+                 or as a set",
+                output::word(obstacle.map_or(awaited, |obstacle| &obstacle.held).as_str())
+            ),
+        );
+    }
 }
 
 fn longest_wait(locks: &[Object], now: WallMs) -> Option<(&Object, String)> {
@@ -77,38 +87,4 @@ fn longest_hold(locks: &[Object], now: WallMs) -> Option<(&Object, String)> {
 
 fn minutes_if_long(since: WallMs, now: WallMs) -> Option<u64> {
     Some(now.0.saturating_sub(since.0)).filter(|age| *age > LONG_WAIT_MS).map(|age| age / 60_000)
-}
-
-/// Returns one cycle of sessions, each of which waits for a lock of the next.
-fn cycle(locks: &[Object]) -> Option<DeadlockCycle> {
-    let mut stuck: Vec<Wait<'_>> = waits(locks).collect();
-    // In the end each wait that is left has a blocker with such a wait, so any path leads into a cycle.
-    let waiting = loop {
-        let waiting: BTreeMap<SessionId, Wait<'_>> = stuck.iter().map(|wait| (wait.1.session, *wait)).collect();
-        let before = stuck.len();
-        stuck.retain(|wait| blocker(*wait, &waiting).is_some());
-        if stuck.len() == before {
-            break waiting;
-        }
-    };
-    let (mut session, mut path) = (*waiting.keys().next()?, Vec::<DeadlockStep>::new());
-    loop {
-        if let Some(start) = path.iter().position(|step| step.session == session) {
-            let length = (path.len() - start) as u32;
-            return Some(DeadlockCycle { steps: path.into_iter().skip(start).take(limits::CIRCLE).collect(), length });
-        }
-        let (lock, waiter) = waiting[&session];
-        path.push(DeadlockStep { session, holder: waiter.holder.clone(), key: lock.key.clone() });
-        session = blocker((lock, waiter), &waiting)?;
-    }
-}
-
-/// Another session that holds up this wait, and is `waiting` itself.
-fn blocker((lock, waiter): Wait<'_>, waiting: &BTreeMap<SessionId, Wait<'_>>) -> Option<SessionId> {
-    let holders = || lock.holders.iter().map(|grant| grant.lock_id.session);
-    // Any one holder of a semaphore can make room.
-    if matches!(waiter.mode, Mode::Semaphore { .. }) && !holders().all(|holder| waiting.contains_key(&holder)) {
-        return None;
-    }
-    holders().find(|holder| *holder != waiter.session && waiting.contains_key(holder))
 }

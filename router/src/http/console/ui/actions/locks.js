@@ -1,14 +1,11 @@
-// Breaks a lock, and ends a session.
+// Breaks a lock, and ends its lock delay.
 
-import { call, pathOf, post, readCurrent } from "../lib/api.js";
+import { pathOf, post, readCurrent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
-import { ELECTIONS, LOCKS, readRows } from "../lib/scan.js";
-import { confirmChange } from "../parts/dialog.js";
-import { name, since } from "../parts/text.js";
+import { confirmChange } from "../parts/confirm.js";
+import { name, since, timeOfDay } from "../parts/text.js";
 
-/** The number of locks and elections that a dialog names. */
-const NAMED = 5;
+const FENCING = "Only resources that check fencing tokens are safe from those writes.";
 
 /**
  * Ends one grant. The call carries its `lockId`, so it cannot hit a later holder.
@@ -17,31 +14,29 @@ const NAMED = 5;
  */
 export function breakLock(lockName, lockId) {
   const path = pathOf("locks", lockName);
-  const reason = h("input", { type: "text", maxlength: 256, autocomplete: "off" });
+  const { reason, ...inputs } = reasonField("Reason, kept in the history");
   confirmChange({
     expected: lockId,
     changed: "The lock has changed hands.",
-    fields: h("label", { class: "field" }, "Reason, kept in the history", reason),
-    check: () => (reason.value.trim() === "" ? "Give a reason." : null),
+    ...inputs,
     async ask() {
       /** @type {Api.Lock | null} */
       const lock = await readCurrent(path);
       const grant = lock?.holders.find((holder) => holder.lockId === lockId) ?? lock?.holders[0];
       if (!lock || !grant) return { title: [name(lockName), " is not held"], body: null, state: "free" };
       const holder = () => name(grant.holder);
-      const next = lock.holderCount === 1 && lock.queue[0];
       return {
         title: ["Take ", name(lockName), " from ", holder(), "?"],
         body: [
           h("p", {}, holder(), " has held it for ", since(grant.acquiredAt), " and may still be writing."),
-          h("p", {}, "Only resources that check fencing tokens are safe from those writes."),
-          next && h("p", {}, h("strong", {}, name(next.holder)), " is next in the queue."),
-          lock.holderCount > 1 && h("p", {}, "The other holders keep it."),
+          h("p", {}, FENCING),
+          lock.holderCount > 1 ? h("p", {}, "The other holders keep it.") : nextInQueue(lock),
         ],
         state: grant.lockId,
         answer: {
           label: ["Take it from ", holder()],
-          run: () => post(`${path}/break`, { lockId: grant.lockId, reason: reason.value.trim() }),
+          run: () => post(`${path}/break`, { lockId: grant.lockId, reason: reason() }),
+          wasDone: () => wasBroken(path, grant.lockId, reason()),
           done: ["Took ", name(lockName), " from ", holder(), "."],
         },
       };
@@ -50,48 +45,36 @@ export function breakLock(lockName, lockId) {
 }
 
 /**
- * Ends a session. Its id is never used again, so this cannot hit a later session of the same client.
- * @param {string} sessionId
- * @param {{locks: boolean, elections: boolean}} readable The lists that the caller may read.
+ * Ends a lock delay. The call ends no grant, so it cannot hit a holder that has got the lock meanwhile.
+ * @param {string} lockName
+ * @param {string} seenUntil The end of the delay that the page showed.
  */
-export function endSession(sessionId, readable) {
-  const path = pathOf("sessions", sessionId);
-  const own = { session: sessionId };
+export function endLockDelay(lockName, seenUntil) {
+  const path = pathOf("locks", lockName);
+  const { reason, ...inputs } = reasonField("Reason, kept in the node's log");
+  /** @type {() => Promise<Api.Lock | null>} */
+  const readLock = () => readCurrent(path);
   confirmChange({
-    expected: "open",
-    changed: "The session has ended by itself.",
+    expected: seenUntil,
+    changed: "That lock delay is over.",
+    ...inputs,
     async ask() {
-      /** @type {[Api.Session | null, Rows<Api.Lock> | null, Rows<Api.ListedElection> | null]} */
-      const [session, locks, elections] = await Promise.all([
-        readCurrent(path),
-        readable.locks ? readRows(LOCKS, own, readCurrent) : null,
-        readable.elections ? readRows(ELECTIONS, own, readCurrent) : null,
-      ]);
-      if (session?.state !== "open") return { title: "The session has ended", body: null, state: "ended" };
-      const clientId = () => name(session.clientId);
-      const held = (locks?.rows ?? []).filter((lock) => !lock.queue.some((waiter) => waiter.sessionId === sessionId));
-      const led = (elections?.rows ?? []).filter((election) => election.sessionId === sessionId);
+      const lock = await readLock();
+      const until = lock?.lockDelayUntil;
+      if (!until) return { title: [name(lockName), " has no lock delay"], body: null, state: "none" };
       return {
-        title: ["End the session of ", clientId(), "?"],
+        title: ["End the lock delay of ", name(lockName), "?"],
         body: [
-          h("p", {}, "It loses its locks, leaderships, service instances and places in queues at once."),
-          loss(
-            "lock",
-            held.map((lock) => lock.lockName),
-            locks?.next != null,
-          ),
-          loss(
-            "election",
-            led.map((election) => election.electionName),
-            elections?.next != null,
-          ),
-          h("p", {}, "The client may keep working until it notices."),
+          h("p", {}, "Its last holder may still be writing. The delay keeps others out until ", timeOfDay(until), "."),
+          h("p", {}, FENCING),
+          nextInQueue(lock),
         ],
-        state: "open",
+        state: until,
         answer: {
-          label: ["End the session of ", clientId()],
-          run: () => call(path, { method: "DELETE" }),
-          done: ["Ended the session of ", clientId(), "."],
+          label: "End the delay now",
+          run: () => post(`${path}/break`, { lockDelayOnly: true, reason: reason() }),
+          wasDone: async () => (await readLock())?.lockDelayUntil !== until,
+          done: ["The lock delay of ", name(lockName), " has ended."],
         },
       };
     },
@@ -99,14 +82,28 @@ export function endSession(sessionId, readable) {
 }
 
 /**
- * `2 locks: a, b`.
- * @param {string} noun
- * @param {string[]} names
- * @param {boolean} mayBeMore
+ * Whether a grant was broken for this reason; null if the history no longer has it.
+ * @param {string} path
+ * @param {string} lockId
+ * @param {string} reason
  */
-function loss(noun, names, mayBeMore) {
-  if (names.length === 0) return null;
-  const amount = `${mayBeMore ? "At least " : ""}${count(names.length, noun)}: `;
-  const named = names.slice(0, NAMED).map((text, index) => [index > 0 && ", ", name(text)]);
-  return h("p", {}, h("strong", {}, amount), named, names.length > NAMED && ", …");
+async function wasBroken(path, lockId, reason) {
+  /** @type {Api.History | null} */
+  const known = await readCurrent(`${path}?history`);
+  if (known?.holders.some((holder) => holder.lockId === lockId)) return false;
+  const past = known?.history.find((grant) => grant.lockId === lockId);
+  return past ? past.breakReason === reason : null;
+}
+
+/** @param {string} label */
+function reasonField(label) {
+  const input = h("input", { type: "text", maxlength: 256, autocomplete: "off" });
+  const reason = () => input.value.trim();
+  const check = () => (reason() === "" ? "Give a reason." : null);
+  return { reason, fields: h("label", { class: "field" }, label, input), check };
+}
+
+/** @param {Api.Lock} lock */
+function nextInQueue({ queue: [next] }) {
+  return next && h("p", {}, h("strong", {}, name(next.holder)), " is next in the queue.");
 }

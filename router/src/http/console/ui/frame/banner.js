@@ -5,15 +5,16 @@ import { lastResponseAt } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { capitalize, clock, numbered } from "../lib/format.js";
 import { href } from "../lib/routes.js";
-import { freshness, poll } from "../lib/store.js";
+import { groupsOf, leaderless, pollShards } from "../lib/shards.js";
+import { freshness } from "../lib/store.js";
 import { status } from "../parts/text.js";
 
 /** @param {Api.Cluster | undefined} cluster */
 export function banner(cluster) {
   /** @type {Resource<Api.Shards>} */
-  const shards = may("read", "cluster") ? poll("/cluster/shards") : {};
+  const shards = may("read", "cluster") ? pollShards() : {};
   const state = freshness();
-  const notice = state === "offline" ? offline(cluster) : trouble(shards.data?.shards ?? [], state === "stale");
+  const notice = state === "offline" ? offline(cluster) : trouble(shards, state === "stale");
   return h("div", { class: "banner", role: "status", "data-key": "banner" }, notice);
 }
 
@@ -38,11 +39,11 @@ function gatewayOrigin(address) {
 }
 
 /**
- * @param {Api.Shard[]} shards
+ * @param {Resource<Api.Shards>} resource
  * @param {boolean} isStale
  */
-function trouble(shards, isStale) {
-  const leaderless = shards.filter((shard) => shard.leader === null).map((shard) => shard.id);
+function trouble({ data, error }, isStale) {
+  const [shards, unled] = data ? [groupsOf(data), leaderless(data)] : [[], []];
   const replicas = Map.groupBy(
     shards.flatMap((shard) => shard.replicas),
     (replica) => replica.node,
@@ -54,12 +55,12 @@ function trouble(shards, isStale) {
         "node",
         down.sort((a, b) => a - b),
       )} ${down.length === 1 ? "is" : "are"} unreachable.`,
-    leaderless.length > 0 && `${numbered("shard", leaderless)} ${leaderless.length === 1 ? "has" : "have"} no leader.`,
+    unled.length > 0 && `${numbered("shard", unled)} ${unled.length === 1 ? "has" : "have"} no leader.`,
     isStale && "this page is read from replicas that may be behind, so nothing on it can be changed.",
-    down.length > 0 && leaderless.length === 0 && !isStale && "every shard has a leader.",
+    down.length > 0 && unled.length === 0 && !isStale && !error && "every shard has a leader.",
   ].filter((sentence) => sentence !== false);
   if (sentences.length === 0) return null;
-  const tone = leaderless.length > 0 ? "bad" : "warn";
+  const tone = unled.length > 0 ? "bad" : "warn";
   const links = shards.length > 0 && [
     h("a", { href: href("") }, "What to do"),
     h("a", { href: href("shards") }, "Shards"),

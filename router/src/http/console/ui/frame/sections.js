@@ -9,7 +9,8 @@ import { lockPage, locksPage } from "../pages/locks.js";
 import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
 import { servicePage, servicesPage } from "../pages/services.js";
-import { sessionPage, sessionsPage } from "../pages/sessions.js";
+import { sessionPage } from "../pages/session.js";
+import { sessionsPage } from "../pages/sessions.js";
 import { shardPage, shardsPage } from "../pages/shards.js";
 import { waitsPage } from "../pages/waits.js";
 

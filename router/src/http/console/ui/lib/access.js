@@ -25,6 +25,23 @@ export function may(verb, kind, name) {
   return data.rules === null || data.rules.some((rule) => allows(rule, `${verb} ${kind}`, name));
 }
 
+/** Only a rule for all names, `*`, matches the empty one. */
+export function mayReadAllLocks() {
+  return may("read", "lock", "");
+}
+
+/**
+ * Whether the caller has become someone else, or has lost a rule.
+ * @param {Api.Caller | undefined} before
+ * @param {Api.Caller | undefined} after
+ */
+export function hasLostRights(before, after) {
+  if (!before) return false;
+  if (!after || after.identity !== before.identity) return true;
+  const { rules } = after;
+  return rules !== null && (before.rules === null || before.rules.some((rule) => !rules.includes(rule)));
+}
+
 /** An identity that can have sessions sees its own. */
 export function mayListSessions() {
   return may("read", "session") || caller().data?.rules?.includes("write session") === true;

@@ -29,6 +29,11 @@ export class Problem extends Error {
     return this.status === 0 || this.status === 429 || this.status >= 500;
   }
 
+  /** Whether a change may have been made although its call has failed. */
+  get isUncertain() {
+    return this.status === 0 || (this.status >= 500 && this.status !== 503);
+  }
+
   /**
    * `fetch` and its bodies throw their own errors when the connection fails.
    * @param {unknown} error
@@ -105,6 +110,16 @@ export async function readCurrent(path) {
  */
 export function post(path, fields = {}) {
   return call(path, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(fields) });
+}
+
+/**
+ * Lets the gateway compare two texts, in which each line is a number.
+ * @param {{before: number[], after: number[]}} texts
+ * @returns {Promise<Api.LineChange[]>}
+ */
+export async function diff(texts) {
+  const signal = AbortSignal.timeout(CALL_TIMEOUT_MS);
+  return (await send("diff", { method: "POST", body: JSON.stringify(texts), signal })).json();
 }
 
 /**

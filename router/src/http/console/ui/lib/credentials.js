@@ -1,8 +1,10 @@
 // The bearer token and the key that the pages send, if there are any.
+//
+// A browser keeps its storage by origin, but one proxy can serve several clusters. So the names have the console's path.
 
-const TOKEN = "wardlock.token";
+const TOKEN = `wardlock.token ${location.pathname}`;
 /** The key from the address that `wardlock console` prints. It is worthless once that process has ended. */
-const KEY = "wardlock.key";
+const KEY = `wardlock.key ${location.pathname}`;
 
 export function credentialHeaders() {
   const [token, key] = [storedToken(), localStorage.getItem(KEY)];
@@ -11,6 +13,20 @@ export function credentialHeaders() {
 
 export function isSignedIn() {
   return storedToken() !== null;
+}
+
+/**
+ * Calls `forget` and loads the page again when another tab changes the token that this one uses.
+ * @param {() => void} forget
+ */
+export function followOtherTabs(forget) {
+  // Wardlock 0.6.0 remembered a token for the whole origin, and no sign-out would remove that one.
+  localStorage.removeItem("wardlock.token");
+  addEventListener("storage", ({ key }) => {
+    if ((key !== TOKEN && key !== null) || sessionStorage.getItem(TOKEN) !== null) return;
+    forget();
+    location.reload();
+  });
 }
 
 /**

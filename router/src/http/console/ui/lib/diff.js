@@ -1,67 +1,77 @@
-// The difference between two texts, line by line.
+// Compares texts line by line. The gateway finds the changes.
 
-/** Above this many pairs of lines, the changed part is shown as replaced instead of being compared. */
-const MAX_PAIRS = 1_000_000;
+import { diff } from "./api.js";
+import { indentCompactJson } from "./values.js";
 
-/** @typedef {{change: "same" | "removed" | "added", text: string}} Line */
+const LINE = /[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+/g;
+const ENDING = /\r\n|\r|\n/;
 
 /**
- * @param {string} before
- * @param {string} after
- * @returns {Line[]}
+ * @typedef {object} Difference
+ * @property {[Value, Value]} values
+ * @property {string[]} before The lines, with their endings.
+ * @property {string[]} after
+ * @property {Api.LineChange[]} changes
+ * @property {boolean} isIndented Both values are compact JSON, and the lines are those of their indented forms.
  */
-export function diffLines(before, after) {
-  const [a, b] = [lines(before), lines(after)];
-  const shorter = Math.min(a.length, b.length);
-  let head = 0;
-  while (head < shorter && a[head] === b[head]) head++;
-  let tail = 0;
-  while (head + tail < shorter && a.at(-1 - tail) === b.at(-1 - tail)) tail++;
-  return [
-    ...marked("same", a.slice(0, head)),
-    ...compare(a.slice(head, a.length - tail), b.slice(head, b.length - tail)),
-    ...marked("same", a.slice(a.length - tail)),
-  ];
+
+/**
+ * @param {Value} old
+ * @param {Value} changed
+ * @returns {Promise<Difference>} It has no lines if a value is binary, or the texts are equal.
+ */
+export async function compare(old, changed) {
+  /** @type {Difference} */
+  const none = { values: [old, changed], before: [], after: [], changes: [], isIndented: false };
+  if (old.text === null || changed.text === null || old.text === changed.text) return none;
+  const [a, b] = [indentCompactJson(old), indentCompactJson(changed)];
+  const isIndented = a !== null && b !== null;
+  const [before, after] = isIndented ? [linesOf(a), linesOf(b)] : [linesOf(old.text), linesOf(changed.text)];
+  return { ...none, before, after, changes: await changesOf(before, after), isIndented };
 }
 
 /**
- * Keeps a longest common subsequence.
- * @param {string[]} a
- * @param {string[]} b
- * @returns {Line[]}
+ * A text area turns every line ending into a line feed. This gives each line the ending that it had, and a new line that
+ * of its neighbor.
+ * @param {string} original
+ * @param {string} edited
  */
-function compare(a, b) {
-  if (a.length * b.length > MAX_PAIRS) return [...marked("removed", a), ...marked("added", b)];
-  const width = b.length + 1;
-  const table = new Uint16Array((a.length + 1) * width);
-  /** @type {(i: number, j: number) => number} The number of common lines of `a` from `i` on and `b` from `j` on. */
-  const common = (i, j) => table[i * width + j] ?? 0;
-  for (let i = a.length - 1; i >= 0; i--) {
-    for (let j = b.length - 1; j >= 0; j--) {
-      table[i * width + j] = a[i] === b[j] ? common(i + 1, j + 1) + 1 : Math.max(common(i + 1, j), common(i, j + 1));
-    }
+export async function restoreLineEndings(original, edited) {
+  if (!original.includes("\r")) return edited;
+  const [before, after] = [linesOf(original), linesOf(edited)];
+  const asEdited = before.map((line) => line.replace(ENDING, "\n"));
+  let [text, kept] = ["", 0];
+  for (const change of await changesOf(asEdited, after)) {
+    const [start, end] = change.before;
+    const added = after.slice(...change.after).map((line, index) => {
+      const neighbors = [before[Math.min(start + index, end - 1)], before[start - 1], before[0]];
+      return line.replace("\n", neighbors.map(endingOf).find(Boolean) ?? "\n");
+    });
+    text += before.slice(kept, start).join("") + added.join("");
+    kept = end;
   }
-  /** @type {Line[]} */
-  const result = [];
-  let [i, j] = [0, 0];
-  while (i < a.length && j < b.length) {
-    const change = a[i] === b[j] ? "same" : common(i + 1, j) >= common(i, j + 1) ? "removed" : "added";
-    result.push({ change, text: (change === "added" ? b[j] : a[i]) ?? "" });
-    if (change !== "added") i++;
-    if (change !== "removed") j++;
-  }
-  return [...result, ...marked("removed", a.slice(i)), ...marked("added", b.slice(j))];
+  return text + before.slice(kept).join("");
 }
 
-/** @param {string} text */
-function lines(text) {
-  return text === "" ? [] : text.split("\n");
+/** The characters that end a line. The last line of a text may have none. */
+export function endingOf(line = "") {
+  return ENDING.exec(line)?.[0] ?? "";
 }
 
 /**
- * @param {Line["change"]} change
- * @param {string[]} texts
+ * @param {string} text
+ * @returns {string[]}
  */
-function marked(change, texts) {
-  return texts.map((text) => ({ change, text }));
+function linesOf(text) {
+  return text.match(LINE) ?? [];
+}
+
+/**
+ * @param {string[]} before
+ * @param {string[]} after
+ */
+function changesOf(before, after) {
+  const numbers = new Map([...new Set([...before, ...after])].map((line, number) => [line, number]));
+  const numbered = (/** @type {string[]} */ lines) => lines.map((line) => numbers.get(line) ?? 0);
+  return diff({ before: numbered(before), after: numbered(after) });
 }

@@ -1,6 +1,7 @@
 // Reads lists beyond their first page, to search and to count. The cluster can look names up by their start only, so the
 // rest is done here. The gateway shares the pages, whatever text is searched for.
 
+import { pathOf } from "./api.js";
 import { query } from "./routes.js";
 import { poll, REFRESH_MS, readJson } from "./store.js";
 
@@ -33,6 +34,14 @@ export const JOBS = { path: "/jobs", field: "jobs", key: (row) => row.jobName };
 export const CONFIGS = { path: "/config", field: "configs", key: (row) => row.path };
 /** @type {Collection<Api.Service>} */
 export const SERVICES = { path: "/services", field: "services", key: (row) => row.service };
+
+/**
+ * @param {string} service
+ * @returns {Collection<Api.Instance>}
+ */
+export function instancesOf(service) {
+  return { path: pathOf("services", service), field: "instances", key: (row) => row.instanceId };
+}
 
 /**
  * Whether a name has the text anywhere, in any letter case.
@@ -100,7 +109,7 @@ function onePage({ path, field }, params) {
  * @returns {Resource<Rows<Row>>}
  */
 export function scan(collection, params, search = {}) {
-  return poll(`scan ${collection.path}${query({ ...params, text: search.text })}`, {
+  return poll(`scan ${collection.path}${query({ ...params, text: search.text, rows: search.limit })}`, {
     async load(_key, { signal }) {
       let [pages, stale] = [0, false];
       /** @param {string} path */

@@ -135,6 +135,11 @@ export function sleep(ms) {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
+/** Whether the nodes have rejected the caller's credential in any read of the page. */
+export function isRejected() {
+  return [...entries.values()].some((entry) => entry.resource.error?.status === 401);
+}
+
 /**
  * How far the data on the page can be trusted.
  * @returns {"live" | "stale" | "offline"}

@@ -2,9 +2,12 @@
 
 import { pathOf, read } from "./api.js";
 
-const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 /** Deeper JSON is not indented further, which bounds the size of the result. */
 const MAX_INDENT = 16;
+
+/** @type {Value} */
+export const NO_VALUE = { text: "", contentType: null };
 
 /**
  * The path that reads one version.
@@ -16,15 +19,23 @@ export function versionPath(path, version) {
 }
 
 /**
- * Reads a value for display and editing. The text is null if the value is not UTF-8.
  * @param {string} rawPath A result of `versionPath`.
- * @returns {Promise<{data: {text: string | null}}>}
+ * @returns {Promise<{data: Value}>}
  */
 export async function readValue(rawPath) {
   const { response } = await read(rawPath);
-  const text = decode(await response.arrayBuffer());
-  const isCompactJson = isJson(response.headers.get("content-type")) && text !== null && !text.trim().includes("\n");
-  return { data: { text: isCompactJson && jsonError(text) === null ? indent(text) : text } };
+  return { data: { text: decode(await response.arrayBuffer()), contentType: response.headers.get("content-type") } };
+}
+
+/**
+ * The indented form of JSON that has no white space between its tokens, for display; null for any other value. Two such
+ * values differ exactly where their indented forms do.
+ * @param {Value} value
+ */
+export function indentCompactJson({ text, contentType }) {
+  if (text === null || !isJson(contentType) || jsonError(text) !== null) return null;
+  const [tokens, json] = [text.match(JSON_TOKEN) ?? [], text.trimEnd()];
+  return tokens.join("") === json ? indent(tokens) + text.slice(json.length) : null;
 }
 
 /** @param {string | null | undefined} contentType */
@@ -56,12 +67,12 @@ function decode(bytes) {
 
 /**
  * Puts each member of valid JSON on its own line. `JSON.stringify` would round large numbers and reorder keys.
- * @param {string} json
+ * @param {string[]} tokens
  */
-function indent(json) {
+function indent(tokens) {
   let depth = 0;
   const newline = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
-  const spaced = (json.match(JSON_TOKEN) ?? []).map((token) => {
+  const spaced = tokens.map((token) => {
     if (token === "{" || token === "[") {
       depth++;
       return token + newline();

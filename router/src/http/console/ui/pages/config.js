@@ -3,17 +3,19 @@
 import { editValue, rollBack } from "../actions/config.js";
 import { may } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
+import { compare } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
 import { size } from "../lib/format.js";
 import { href } from "../lib/routes.js";
 import { CONFIGS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
-import { readValue, versionPath } from "../lib/values.js";
+import { indentCompactJson, NO_VALUE, readValue, versionPath } from "../lib/values.js";
+import { diffView } from "../parts/difference.js";
 import { action, empty, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
 import { listParams, listSheet, nameFilter } from "../parts/lists.js";
 import { isRevealed, revealButton } from "../parts/secrets.js";
 import { link, name, quiet, relative, status } from "../parts/text.js";
-import { diffView, valueView } from "../parts/value.js";
+import { valueView } from "../parts/value.js";
 
 /** One button shows all versions of a path. */
 const VALUES = "values";
@@ -95,14 +97,10 @@ function versionPanels(path, shown, versions, mayWrite) {
   const deletion = shown.deleted && empty("This version is a deletion.");
   if (!isRevealed(VALUES))
     return panel(title, deletion || empty("The value is hidden, because it may be a secret."), aside);
-  const value = valueAt(path, shown);
+  const difference = previous && loaded(differenceOf(path, previous, shown), diffView);
   return [
-    panel(title, deletion || loaded(value, ({ text }) => valueView(text)), aside),
-    previous &&
-      panel(
-        `Difference from version ${previous.version}`,
-        loaded(valueAt(path, previous), (before) => loaded(value, (after) => diffView(before.text, after.text))),
-      ),
+    panel(title, deletion || loaded(shownValue(path, shown), valueView), aside),
+    previous && panel(`Difference from version ${previous.version}`, difference),
   ];
 }
 
@@ -110,10 +108,31 @@ function versionPanels(path, shown, versions, mayWrite) {
  * A version never changes, so it is read once.
  * @param {string} path
  * @param {Api.Version} version
- * @returns {Resource<{text: string | null}>}
  */
-function valueAt(path, { version, deleted }) {
-  return deleted ? { data: { text: "" } } : poll(versionPath(path, version), { everyMs: Infinity, load: readValue });
+function shownValue(path, version) {
+  const load = async () => {
+    const value = await valueAt(path, version);
+    return { data: { ...value, indented: indentCompactJson(value) } };
+  };
+  return poll(versionPath(path, version.version), { everyMs: Infinity, load });
+}
+
+/**
+ * @param {string} path
+ * @param {Api.Version} before
+ * @param {Api.Version} after
+ */
+function differenceOf(path, before, after) {
+  const load = async () => ({ data: await compare(await valueAt(path, before), await valueAt(path, after)) });
+  return poll(`difference ${before.version} ${versionPath(path, after.version)}`, { everyMs: Infinity, load });
+}
+
+/**
+ * @param {string} path
+ * @param {Api.Version} version
+ */
+async function valueAt(path, { version, deleted }) {
+  return deleted ? NO_VALUE : (await readValue(versionPath(path, version))).data;
 }
 
 /**

@@ -1,23 +1,25 @@
 // Events as they happen.
 
 import { may } from "../lib/access.js";
-import { Problem } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { readStream } from "../lib/event-stream.js";
-import { capitalize } from "../lib/format.js";
-import { contains } from "../lib/scan.js";
-import { live, redraw, refresh, sleep } from "../lib/store.js";
+import { ENTRIES, liveFeed, MAX_RATE, setState } from "../lib/feed.js";
+import { capitalize, clock } from "../lib/format.js";
+import { leaderless, pollShards } from "../lib/shards.js";
 import { ending } from "../parts/holders.js";
-import { empty, footnote, heading, loaded, sheet, table } from "../parts/layout.js";
+import { empty, heading, loaded, sheet, table } from "../parts/layout.js";
 import { choice, nameFilter } from "../parts/lists.js";
 import { client, link, name, quiet, status, timeOfDay } from "../parts/text.js";
 
-const ROWS = 200;
-/** Nobody can read more events in a second, and the nodes should not send them for nothing. */
-const MAX_RATE = 200;
-const RETRY_MS = 1000;
-/** A busy stream is drawn at most this often. */
-const DRAW_MS = 250;
+/** @typedef {import("../lib/feed.js").Feed} Feed */
+/** @typedef {import("../lib/feed.js").Gap} Gap */
+
+/** @type {Record<Gap["gap"], string>} */
+const GAPS = {
+  compacted: "the cluster no longer had them when this page caught up",
+  restored: "the cluster was restored or recovered",
+  paused: "this page was paused",
+  flooded: "this page stopped because there were too many",
+};
 
 /** @type {Record<Api.Event["kind"], {section: string, title: string}>} */
 const KINDS = {
@@ -26,14 +28,6 @@ const KINDS = {
   config: { section: "config", title: "Configuration" },
   service: { section: "services", title: "Services" },
 };
-
-/**
- * @typedef {object} Feed
- * @property {Api.Event[]} events The newest comes first.
- * @property {"running" | "paused" | "flooded"} state
- * @property {boolean} hasGap
- * @property {string} [lastId]
- */
 
 /** The kinds of events that the caller may read. */
 export function watchableKinds() {
@@ -46,66 +40,15 @@ export function eventsPage({ params }) {
   const chosen = kinds.filter((kind) => kind === params.get("kind"));
   const filters = (chosen.length > 0 ? chosen : kinds).map((kind) => `&kind=${kind}`).join("");
   const path = `/watch?prefix=${encodeURIComponent(params.get("prefix") ?? "")}${filters}`;
-  const text = params.get("q") ?? "";
-  /** @type {Resource<Feed>} */
-  const feed = live(`${path} ${text}`, (resource, signal) => follow(path, text, resource, signal));
+  const feed = liveFeed(path, params.get("q") ?? "");
   const tools = [
     choice("kind", [["", "All"], ...kinds.map((kind) => /** @type {[string, string]} */ ([kind, KINDS[kind].title]))]),
     nameFilter(),
     feed.data && pauseButton(feed.data),
   ];
-  return [heading("Events", feed.data && summary(feed.data), tools), sheet(loaded(feed, eventsTable))];
-}
-
-/**
- * Keeps a feed up to date. After a broken connection it continues with the next event.
- * @param {string} path
- * @param {string} text A part of the names to keep. The server filters by prefix only.
- * @param {Resource<Feed>} resource
- * @param {AbortSignal} signal
- */
-async function follow(path, text, resource, signal) {
-  /** @type {Feed} */
-  const feed = resource.data ?? { events: [], state: "running", hasGap: false };
-  // Events are counted by their own time, so that catching up after a pause of the tab is no flood.
-  let second = { at: "", events: 0 };
-
-  /** @param {import("../lib/event-stream.js").Message} message */
-  function receive({ id, event, data }) {
-    Object.assign(resource, { data: feed, error: undefined });
-    feed.lastId = id ?? feed.lastId;
-    if (event === "compacted") feed.hasGap = true;
-    /** @type {Api.Event | null} */
-    const happened = data ? JSON.parse(data) : null;
-    if (happened?.kind) {
-      if (contains(happened.name, text)) feed.events = [happened, ...feed.events.slice(0, ROWS - 1)];
-      const at = happened.at.slice(0, "2026-01-01T10:00:00".length);
-      second = { at, events: at === second.at ? second.events + 1 : 1 };
-      if (second.events > MAX_RATE) setState(feed, "flooded");
-    }
-    redraw(DRAW_MS);
-  }
-
-  while (!signal.aborted && feed.state === "running") {
-    try {
-      await readStream(path, feed.lastId, signal, receive);
-    } catch (error) {
-      if (signal.aborted) return;
-      resource.error = Problem.from(error);
-      redraw();
-    }
-    await sleep(RETRY_MS);
-  }
-}
-
-/**
- * @param {Feed} feed
- * @param {Feed["state"]} state
- */
-function setState(feed, state) {
-  // A feed that resumes starts with the events of now.
-  Object.assign(feed, { state, lastId: undefined, hasGap: feed.hasGap || state === "running" });
-  refresh();
+  const isFiltered = ["kind", "prefix", "q"].some((param) => params.has(param));
+  const content = loaded(feed, (data) => (data.entries.length > 0 ? eventsTable(data) : noEvents(data, isFiltered)));
+  return [heading("Events", feed.data && summary(feed.data), tools), sheet(content)];
 }
 
 /** @param {Feed} feed */
@@ -116,17 +59,38 @@ function pauseButton(feed) {
 }
 
 /** @param {Feed} feed */
-function summary({ state }) {
-  if (state === "flooded")
+function summary(feed) {
+  if (feed.state === "paused") return status("quiet", "Paused");
+  if (feed.state === "flooded") {
     return status("warn", `Stopped at more than ${MAX_RATE} events a second. Filter by a prefix, such as ^orders/.`);
-  return state === "paused"
-    ? status("quiet", "Paused")
-    : status("good", `Showing the newest ${ROWS} events as they happen`);
+  }
+  const why = whyBehind(feed);
+  return why ? status("warn", why) : status("good", `Showing the newest ${ENTRIES} events as they happen`);
+}
+
+/**
+ * The reason why events that have happened may not have arrived, if there is one.
+ * @param {Feed} feed
+ */
+function whyBehind({ isConnected }) {
+  if (!isConnected) return "Connecting. Newer events have not arrived yet.";
+  const shards = may("read", "cluster") ? pollShards().data : undefined;
+  const isStalled = shards && leaderless({ ...shards, placement: null }).length > 0;
+  return isStalled && "The events of a shard arrive only while it has a leader.";
+}
+
+/**
+ * @param {Feed} feed
+ * @param {boolean} isFiltered
+ */
+function noEvents(feed, isFiltered) {
+  const nothing = whyBehind(feed) ? "No event has arrived" : "Nothing has happened";
+  return empty(`${nothing} since ${clock(feed.startedAt ?? 0)}${isFiltered ? " that matches the filter" : ""}.`);
 }
 
 /** @param {Feed} feed */
-function eventsTable({ events, hasGap }) {
-  if (events.length === 0) return empty("Nothing has happened since this page was opened.");
+function eventsTable({ entries }) {
+  const events = entries.filter((entry) => "kind" in entry);
   // The end of a grant names only the session.
   const holders = new Map(events.filter((event) => event.holder).map((event) => [event.sessionId, event.holder]));
   /** @param {Api.Event} event */
@@ -137,16 +101,19 @@ function eventsTable({ events, hasGap }) {
       client({ holder: holders.get(sessionId) ?? `session …${sessionId.slice(-6)}`, sessionId, candidateId })
     );
   };
-  return [
-    table("Events", events, (event) => `${event.shard} ${event.revision}`, [
-      { title: "Time", kind: "narrow", cell: (event) => quiet(timeOfDay(event.at)) },
-      { title: "Kind", kind: "narrow minor", cell: (event) => quiet(event.kind) },
-      { title: "Name", kind: "wide", cell: (event) => link(KINDS[event.kind].section, event.name) },
-      { title: "Event", kind: "wide", cell: describe },
-      { title: "Client", kind: "wide minor", cell: subject },
-    ]),
-    hasGap && footnote("Some events are missing, from a time when this page was not listening."),
-  ];
+  const rows = entries.map((entry) => ("gap" in entry ? gapView(entry) : entry));
+  return table("Events", rows, (event) => `${event.shard} ${event.revision}`, [
+    { title: "Time", kind: "narrow", cell: (event) => quiet(timeOfDay(event.at)) },
+    { title: "Kind", kind: "narrow minor", cell: (event) => quiet(event.kind) },
+    { title: "Name", kind: "wide", cell: (event) => link(KINDS[event.kind].section, event.name) },
+    { title: "Event", kind: "wide", cell: describe },
+    { title: "Client", kind: "wide minor", cell: subject },
+  ]);
+}
+
+/** @param {Gap} gap */
+function gapView({ gap, noticedAt }) {
+  return status("warn", h("strong", {}, "Events may be missing here"), `: ${GAPS[gap]} (${clock(noticedAt)}).`);
 }
 
 /** @param {Api.Event} event */

@@ -1,6 +1,7 @@
 // The list of scheduled jobs, and one job with its last run.
 
 import { pathOf } from "../lib/api.js";
+import { h } from "../lib/dom.js";
 import { duration } from "../lib/format.js";
 import { JOBS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
@@ -76,7 +77,7 @@ export function describeOutcome({ outcome }) {
  * @param {Api.Job} job
  */
 export function jobState(job) {
-  return [status(...describeOutcome(job)), job.overdue && ["\u2003", status("warn", "Overdue")]];
+  return h("span", { class: "pairs" }, status(...describeOutcome(job)), job.overdue && status("warn", "Overdue"));
 }
 
 /** @param {Api.Job} job */

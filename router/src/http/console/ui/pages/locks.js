@@ -1,9 +1,10 @@
 // The list of locks, and one lock with its holders, its queue and its history.
 
-import { breakLock } from "../actions/locks.js";
+import { breakLock, endLockDelay } from "../actions/locks.js";
 import { may } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
 import { count, duration, portion } from "../lib/format.js";
+import { blockersOf, obstacleOf } from "../lib/locks.js";
 import { LOCKS, list } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
 import { describeEnd, historyView, queueTable } from "../parts/holders.js";
@@ -45,18 +46,27 @@ export function locksTable(locks) {
     { title: "Lock", cell: (lock) => link("locks", lock.lockName) },
     { title: "Held by", cell: holderOf },
     { title: "Mode", kind: "minor", cell: ofHolder((holder) => quiet(mode(holder))) },
-    { title: "Held for", kind: "number minor", cell: ofHolder((holder) => since(holder.acquiredAt)) },
+    { title: "Held for", kind: "number minor", cell: heldFor },
     { title: "Expires", kind: "number minor", cell: ofHolder(expiry) },
     { title: "Waiters", kind: "number", cell: (lock) => tally(lock.queueLength) },
   ]);
 }
 
 /**
- * The first holder, and the number of the others.
+ * The first holder, and the number of the others. In a hierarchy it can be the holder of a lock above or below.
  * @param {Api.Lock} lock
  */
-export function holderOf({ holders: [first], holderCount }) {
-  return first ? [client(first), holderCount > 1 && quiet(` and ${count(holderCount - 1, "other")}`)] : none();
+export function holderOf(lock) {
+  const [first] = blockersOf(lock);
+  if (!first) return lock.lockDelayUntil ? quiet("lock delay") : none();
+  if (first.lockName !== lock.lockName) return [client(first), quiet(" through "), link("locks", first.lockName)];
+  return [client(first), lock.holderCount > 1 && quiet(` and ${count(lock.holderCount - 1, "other")}`)];
+}
+
+/** @param {Api.Lock} lock */
+export function heldFor(lock) {
+  const [first] = blockersOf(lock);
+  return first ? since(first.acquiredAt) : none();
 }
 
 /** @param {string} lockName */
@@ -82,16 +92,22 @@ export function lockPage(lockName) {
   }
   if (!lock.data) return [heading(title), sheet(pending(lock))];
 
-  const { holders, holderCount, queue, queueLength, intents } = lock.data;
+  const { holders, holderCount, queue, queueLength, intents, lockDelayUntil } = lock.data;
+  const obstacle = obstacleOf(lock.data);
   const only = holderCount === 1 ? holders[0] : undefined;
   const mayBreak = may("break", "lock", lockName);
   return [
     heading(
       title,
       summary(lock.data),
-      only && mayBreak && action("Break the lock", () => breakLock(lockName, only.lockId), "b"),
+      mayBreak && [
+        only && action("Break the lock", () => breakLock(lockName, only.lockId), "b"),
+        lockDelayUntil &&
+          action("End the lock delay", () => endLockDelay(lockName, lockDelayUntil), only ? undefined : "b"),
+      ],
     ),
     loaded(lock, (data) => only && sheet(holderFacts(only, data))),
+    obstacle && panel("In the way of its waiters", obstacleFacts(obstacle)),
     holderCount > 1 && panel("Holders", holdersTable(lock.data, mayBreak), count(holderCount, "holder")),
     intents &&
       panel(
@@ -102,6 +118,15 @@ export function lockPage(lockName) {
     panel("Queue", queueTable(queue, queueLength), queueLength > 0 && count(queueLength, "waiter")),
     historyPanel(),
   ];
+}
+
+/** @param {Api.Blocker} obstacle */
+function obstacleFacts(obstacle) {
+  return facts([
+    ["Lock", link("locks", obstacle.lockName)],
+    ["Held by", client(obstacle)],
+    ["Held for", since(obstacle.acquiredAt)],
+  ]);
 }
 
 /** @param {Api.Job} job */

@@ -3,19 +3,20 @@
 import { may, mayListSessions } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { capitalize, count, duration, number } from "../lib/format.js";
+import { duration, number, portion } from "../lib/format.js";
 import { loadHistory, total } from "../lib/load.js";
 import { href } from "../lib/routes.js";
 import { LOCKS, scan } from "../lib/scan.js";
-import { freshness, poll, readJson } from "../lib/store.js";
+import { leaderless, pollShards } from "../lib/shards.js";
+import { poll } from "../lib/store.js";
 import { chart } from "../parts/chart.js";
+import { findingsPanel } from "../parts/findings.js";
 import { columns, empty, heading, loaded, panel, sheet, table } from "../parts/layout.js";
-import { bar, link, name, none, prose, quiet, since, status } from "../parts/text.js";
-import { holderOf } from "./locks.js";
+import { bar, link, name, none, quiet, status } from "../parts/text.js";
+import { jobsTable } from "./jobs.js";
+import { heldFor, holderOf } from "./locks.js";
 
 const ROWS = 6;
-/** The checks wait for unreachable nodes, and run twice if they find something. */
-const DOCTOR_TIMEOUT_MS = 40_000;
 /** A session that has been silent for this share of its TTL is close to expiry, as in `wardlock doctor`. */
 const CLOSE_TO_EXPIRY = 0.75;
 
@@ -25,77 +26,53 @@ export function overviewPage() {
     mayListSessions() && sessionsNearExpiry(),
     may("administer", "cluster") && busiestClients(),
   ];
-  const cluster = may("read", "cluster") && [findings(), totals(), charts()];
-  const hasNothing = !cluster && !panels.some(Boolean);
-  return [heading("Overview"), cluster, hasNothing ? sheet(empty("Choose a section from the menu.")) : columns(panels)];
-}
-
-function findings() {
-  /** @type {Resource<Api.Report>} */
-  const report = poll("/console/findings", {
-    everyMs: 5000,
-    load: (path, options) => readJson(path, { ...options, timeoutMs: DOCTOR_TIMEOUT_MS }),
-  });
-  // The report is older than the rest of the page, which it must not contradict.
-  const { nodes = [], shards = [] } = members();
-  const isUp = nodes.every((node) => node.reachable) && shards.every((shard) => shard.leader !== null);
-  const isCurrent = isUp && !report.error && freshness() === "live";
-  const content = loaded(report, ({ healthy, findings, notes, fine, unknown }) => [
-    findings.map((finding) => findingView("bad", finding)),
-    notes.map((note) => findingView("quiet", note)),
-    h(
-      "details",
-      {},
-      h(
-        "summary",
-        {},
-        healthy && isCurrent ? status("good", h("strong", {}, "The cluster is healthy")) : null,
-        quiet(
-          `${count(fine.length, "check")} passed`,
-          unknown.length > 0 && `, ${count(unknown.length, "check")} not possible`,
-        ),
-      ),
-      h(
-        "ul",
-        {},
-        unknown.map((check) => h("li", {}, status("warn", prose(capitalize(check))))),
-        fine.map((check) => h("li", {}, status("good", prose(capitalize(check))))),
-      ),
-    ),
-  ]);
-  return h("section", { class: "panel findings", "aria-label": "Findings" }, content);
-}
-
-/**
- * @param {Tone} tone
- * @param {Api.Finding} finding
- */
-function findingView(tone, finding) {
-  // The statement of a finding may be followed by a cause that is too long for a heading.
-  const [, what = "", cause] = /^(.*?)(?:: (.{60,}))?$/s.exec(finding.what) ?? [];
-  return h(
-    "article",
-    {},
-    h("h2", {}, status(tone, prose(capitalize(what)))),
-    h(
-      "dl",
-      {},
-      // A cause can begin with a user's name for something, whose case matters.
-      cause && [h("dt", {}, "Details"), h("dd", {}, prose(cause))],
-      [h("dt", {}, "Why it matters"), h("dd", {}, prose(capitalize(finding.why)))],
-      [h("dt", {}, "What to do"), h("dd", {}, prose(capitalize(finding.do)))],
-    ),
-  );
+  /** @type {Resource<Api.Page & {jobs: Api.Job[]}> | false} */
+  const jobs = may("read", "lock") && poll("/jobs?unhealthy=true", { everyMs: 5000 });
+  const areJobsWell = !jobs || (jobs.data?.jobs.length === 0 && !jobs.error);
+  const readsCluster = may("read", "cluster");
+  return [
+    heading("Overview"),
+    readsCluster && findingsPanel(isUp() && areJobsWell),
+    jobs && unhealthyJobs(jobs),
+    readsCluster && [totals(), charts()],
+    readsCluster || panels.some(Boolean) ? columns(panels) : sheet(empty("Choose a section from the menu.")),
+  ];
 }
 
 function members() {
-  const nodes = /** @type {Resource<Api.Nodes>} */ (poll("/cluster/nodes")).data?.nodes;
-  const shards = /** @type {Resource<Api.Shards>} */ (poll("/cluster/shards")).data?.shards;
-  return { nodes, shards };
+  return { nodes: /** @type {Resource<Api.Nodes>} */ (poll("/cluster/nodes")), shards: pollShards() };
+}
+
+/** Whether it is known that all nodes are reachable, and that all shards have a leader. */
+function isUp() {
+  const { nodes, shards } = members();
+  if (!nodes.data || !shards.data || nodes.error || shards.error) return false;
+  return nodes.data.nodes.every((node) => node.reachable) && leaderless(shards.data).length === 0;
+}
+
+/** @param {Resource<Api.Page & {jobs: Api.Job[]}>} resource */
+function unhealthyJobs(resource) {
+  const { jobs = [], next = null } = resource.data ?? {};
+  if (jobs.length === 0) return null;
+  const shown = jobs.slice(0, ROWS);
+  const all = h(
+    "a",
+    { href: href("jobs", null, { show: "unhealthy" }) },
+    portion(shown.length, jobs.length, "job", !!next),
+  );
+  return panel(
+    "Failing or overdue jobs",
+    loaded(resource, () => jobsTable(shown)),
+    all,
+  );
 }
 
 function totals() {
-  const { nodes, shards } = members();
+  const [nodes, all] = [members().nodes.data?.nodes, members().shards.data];
+  const ledShards = all && [
+    fraction(all.shards, (shard) => shard.leader !== null, "bad"),
+    all.placement?.leader === null && h("div", {}, status("bad", "Shard 0 has none")),
+  ];
   const sample = loadHistory().data?.at(-1);
   /** @param {Parameters<typeof total>[1]} field */
   const counted = (field) => {
@@ -107,7 +84,7 @@ function totals() {
     "div",
     { class: "totals", "data-key": "totals" },
     tile("Nodes up", href("nodes"), nodes && fraction(nodes, (node) => node.reachable, "warn")),
-    tile("Shards with a leader", href("shards"), shards && fraction(shards, (shard) => shard.leader !== null, "bad")),
+    tile("Shards with a leader", href("shards"), ledShards),
     tile("Locks and leaderships", href("locks"), counted("grants")),
     tile("Waiters and candidates", href("waits"), counted("waiters")),
     tile("Sessions", href("sessions"), counted("sessions")),
@@ -168,11 +145,7 @@ function contendedLocks() {
     return table("Most contended locks", locks, (row) => row.lockName, [
       { title: "Lock", cell: (row) => link("locks", row.lockName) },
       { title: "Held by", cell: ({ lock }) => (lock ? holderOf(lock) : none()) },
-      {
-        title: "Held for",
-        kind: "number minor",
-        cell: ({ lock }) => (lock?.holders[0] ? since(lock.holders[0].acquiredAt) : none()),
-      },
+      { title: "Held for", kind: "number minor", cell: ({ lock }) => (lock ? heldFor(lock) : none()) },
       { title: "Waiters", kind: "number", cell: (row) => [number(row.waiters), bar(row.waiters / most)] },
     ]);
   });

@@ -2,24 +2,40 @@
 
 import { pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { capitalize, count, number } from "../lib/format.js";
+import { capitalize, count, number, portion } from "../lib/format.js";
 import { query } from "../lib/routes.js";
-import { list, SERVICES } from "../lib/scan.js";
+import { contains, instancesOf, list, ROWS, SERVICES, scan } from "../lib/scan.js";
 import { poll } from "../lib/store.js";
-import { empty, heading, loaded, sheet, table } from "../parts/layout.js";
-import { listParams, listSheet, nameFilter, pager } from "../parts/lists.js";
+import { empty, heading, loaded, panel, sheet, table } from "../parts/layout.js";
+import { choice, listParams, listSheet, nameFilter, pager, searchLimit } from "../parts/lists.js";
 import { metadata } from "../parts/secrets.js";
 import { link, name, since, status } from "../parts/text.js";
 
 /** @type {Record<Api.Instance["health"], Tone>} */
 const HEALTH = { passing: "good", warning: "warn", critical: "bad" };
+/** In a list with more instances, the critical ones are also shown by themselves. */
+const SHORT_LIST = 10;
 
-export function servicesPage() {
+/** @param {Route} route */
+export function servicesPage({ params }) {
   const command = "wardlock service register api --address 10.0.0.7 --port 8080";
+  const shown = choice("show", [
+    ["", "All"],
+    ["critical", "With critical instances"],
+  ]);
   return [
-    heading("Services", null, nameFilter()),
-    listSheet(list(SERVICES, listParams()), servicesTable, "service", command),
+    heading("Services", null, [shown, nameFilter()]),
+    params.get("show") === "critical"
+      ? listSheet(criticalServices(), servicesTable, "affected service")
+      : listSheet(list(SERVICES, listParams()), servicesTable, "service", command),
   ];
+}
+
+function criticalServices() {
+  const { q, ...params } = listParams();
+  /** @param {Api.Service} row */
+  const matches = (row) => row.healthy < row.total && contains(row.service, q ?? "");
+  return scan(SERVICES, params, { text: `critical ${q ?? ""}`, matches, limit: ROWS });
 }
 
 /** @param {Api.Service[]} services */
@@ -42,7 +58,26 @@ export function servicePage(service, { params }) {
     page.instances.length > 0 ? instancesTable(page.instances) : empty("No instance is registered."),
     pager(page),
   ]);
-  return [heading(name(service, Infinity), list.data?.total ? health(list.data) : null), sheet(content)];
+  const { data } = list;
+  return [
+    heading(name(service, Infinity), data?.total ? health(data) : null),
+    data && data.healthy < data.total && data.total > SHORT_LIST && criticalPanel(service, data.total - data.healthy),
+    sheet(content),
+  ];
+}
+
+/**
+ * @param {string} service
+ * @param {number} total The number of its critical instances.
+ */
+function criticalPanel(service, total) {
+  const matches = (/** @type {Api.Instance} */ instance) => instance.health === "critical";
+  const found = scan(instancesOf(service), {}, { text: "critical", matches, limit: ROWS });
+  const content = loaded(found, (page) => [
+    instancesTable(page.rows, "Critical instances"),
+    searchLimit(page, "instance"),
+  ]);
+  return panel("Critical instances", content, found.data && portion(found.data.rows.length, total, "instance"));
 }
 
 /** @param {Api.Service} service */
@@ -53,8 +88,8 @@ function health({ healthy, total }) {
 }
 
 /** @param {Api.Instance[]} instances */
-function instancesTable(instances) {
-  return table("Instances", instances, (instance) => instance.instanceId, [
+function instancesTable(instances, label = "Instances") {
+  return table(label, instances, (instance) => instance.instanceId, [
     { title: "Instance", cell: (instance) => name(instance.instanceId) },
     { title: "Health", cell: (instance) => status(HEALTH[instance.health], capitalize(instance.health)) },
     {

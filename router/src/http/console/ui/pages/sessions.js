@@ -1,34 +1,84 @@
-// The list of sessions, and one session with everything that it holds and waits for.
+// The list of sessions, and those with the most locks.
 
-import { endSession } from "../actions/locks.js";
-import { may, mayEndSession } from "../lib/access.js";
-import { pathOf } from "../lib/api.js";
+import { may } from "../lib/access.js";
 import { h } from "../lib/dom.js";
-import { duration, portion } from "../lib/format.js";
-import { contains, ELECTIONS, LOCKS, list, parseFilter, ROWS, SESSIONS, scan } from "../lib/scan.js";
-import { poll } from "../lib/store.js";
-import { action, empty, facts, heading, loaded, panel, pending, sheet, table } from "../parts/layout.js";
-import { filter, listSheet, pager } from "../parts/lists.js";
+import { count, duration, number } from "../lib/format.js";
+import { contains, LOCKS, list, parseFilter, ROWS, SESSIONS, scan } from "../lib/scan.js";
+import { footnote, heading, loaded, sheet, table } from "../parts/layout.js";
+import { choice, emptyList, filter, listSheet } from "../parts/lists.js";
 import { metadata } from "../parts/secrets.js";
-import { link, name, none, quiet, relative, since, status } from "../parts/text.js";
-import { electionsTable } from "./elections.js";
-import { locksTable } from "./locks.js";
+import { bar, client, link, name, quiet, since, status } from "../parts/text.js";
 
 /** A shorter text matches only the start of a session id, because it is somewhere in many ids by chance. */
 const MIN_ID_PART = 6;
+/** The cluster lists sessions by their ids, so only a list that is read whole can be sorted by client. */
+const MAX_SORTED = 1000;
+const COLLATOR = new Intl.Collator("en", { numeric: true });
 
 /** @param {Route} route */
 export function sessionsPage({ params }) {
-  const [text, after] = [params.get("client"), params.get("after")];
-  const sessions = text ? searchSessions(text, after) : list(SESSIONS, { after });
+  const text = params.get("client") ?? "";
+  const readsLocks = may("read", "lock");
+  const shown = choice("show", [
+    ["", "All"],
+    ["holders", "Most locks"],
+  ]);
+  const tools = [readsLocks && shown, filter("Filter by client or session id", text, (client) => ({ client }))];
+  const showsHolders = readsLocks && params.get("show") === "holders";
   return [
-    heading(
-      "Sessions",
-      null,
-      filter("Filter by client or session id", text ?? "", (client) => ({ client })),
-    ),
-    listSheet(sessions, sessionsTable, "session", "wardlock lock run orders/42 -- sleep 60"),
+    heading("Sessions", null, tools),
+    showsHolders ? holdersSheet(text) : sessionsSheet(text, params.get("after")),
   ];
+}
+
+/**
+ * @param {string} text
+ * @param {string | null} after The id and the client of the last session on the previous page, with a space between.
+ */
+function sessionsSheet(text, after) {
+  const command = "wardlock lock run orders/42 -- sleep 60";
+  const [, sessionId = "", clientId = ""] = /^(\S*) ?(.*)$/s.exec(after ?? "") ?? [];
+  const all = searchSessions(text, null, MAX_SORTED);
+  if (all.data?.next) {
+    const page = text ? searchSessions(text, sessionId) : list(SESSIONS, { after: sessionId });
+    const order = `There are too many sessions to sort by client, so they are in the order of their ids. Filter to sort them.`;
+    return [h("p", { class: "quiet" }, order), listSheet(page, sessionsTable, "session")];
+  }
+  const rest = all.data?.rows.filter((session) => byClient(session, { clientId, sessionId }) > 0).sort(byClient);
+  const last = rest && rest.length > ROWS && rest[ROWS - 1];
+  const data = rest && { rows: rest.slice(0, ROWS), next: last ? `${last.sessionId} ${last.clientId}` : null };
+  return listSheet({ ...all, data }, sessionsTable, "session", command);
+}
+
+/** @type {(a: Pick<Api.Session, "clientId" | "sessionId">, b: Pick<Api.Session, "clientId" | "sessionId">) => number} */
+function byClient(a, b) {
+  return COLLATOR.compare(a.clientId, b.clientId) || a.sessionId.localeCompare(b.sessionId);
+}
+
+/**
+ * The sessions that hold the most locks.
+ * @param {string} text
+ */
+function holdersSheet(text) {
+  const content = loaded(scan(LOCKS, { held: "true" }), ({ rows: locks, gaveUpAfter }) => {
+    const grants = locks.flatMap((lock) => lock.holders).filter((it) => isMatch(text, it.holder, it.sessionId));
+    const bySession = [...Map.groupBy(grants, (grant) => grant.sessionId).values()];
+    const rows = bySession.flatMap((own) => own.slice(0, 1).map((grant) => ({ ...grant, locks: own.length })));
+    const [top] = rows.sort((a, b) => b.locks - a.locks);
+    const crowded = locks.filter((lock) => lock.holders.length < lock.holderCount).length;
+    return [
+      !!gaveUpAfter && footnote(status("warn", `Counted only the first ${count(gaveUpAfter, "lock")}, by name.`)),
+      top
+        ? table("Sessions with the most locks", rows.slice(0, ROWS), (row) => row.sessionId, [
+            { title: "Client", cell: client },
+            { title: "Session id", kind: "minor", cell: shortId },
+            { title: "Locks", kind: "number", cell: (row) => [number(row.locks), bar(row.locks / top.locks)] },
+          ])
+        : emptyList("sessions with locks"),
+      crowded > 0 && footnote(`Only the first holders of ${count(crowded, "crowded lock")} are counted.`),
+    ];
+  });
+  return sheet(content);
 }
 
 /**
@@ -36,23 +86,31 @@ export function sessionsPage({ params }) {
  * @param {string} text
  * @param {string | null} after
  */
-export function searchSessions(text, after) {
+export function searchSessions(text, after, limit = ROWS) {
+  const matches = (/** @type {Api.Session} */ session) => isMatch(text, session.clientId, session.sessionId);
+  return scan(SESSIONS, { after }, { text, matches, limit });
+}
+
+/**
+ * @param {string} text
+ * @param {string} clientId
+ * @param {string} sessionId
+ */
+function isMatch(text, clientId, sessionId) {
   const { prefix } = parseFilter(text);
-  /** @param {Api.Session} session */
-  const matches = ({ clientId, sessionId }) => {
-    if (prefix !== null) return clientId.startsWith(prefix) || sessionId.startsWith(prefix);
-    return (
-      contains(clientId, text) ||
-      contains(text.length < MIN_ID_PART ? sessionId.slice(0, text.length) : sessionId, text)
-    );
-  };
-  return scan(SESSIONS, { after }, { text, matches, limit: ROWS });
+  if (prefix !== null) return clientId.startsWith(prefix) || sessionId.startsWith(prefix);
+  const idPart = text.length < MIN_ID_PART ? sessionId.slice(0, text.length) : sessionId;
+  return contains(clientId, text) || contains(idPart, text);
+}
+
+/** @param {{sessionId: string}} session */
+function shortId({ sessionId }) {
+  return h("code", { class: "id" }, name(sessionId, 16));
 }
 
 /** @param {Api.Session[]} sessions */
 export function sessionsTable(sessions) {
-  const sorted = sessions.toSorted((a, b) => a.clientId.localeCompare(b.clientId, "en", { numeric: true }));
-  return table("Sessions", sorted, (session) => session.sessionId, [
+  return table("Sessions", sessions, (session) => session.sessionId, [
     {
       title: "Client",
       cell: ({ sessionId, clientId, state }) => [
@@ -61,89 +119,8 @@ export function sessionsTable(sessions) {
       ],
     },
     { title: "Details", kind: "minor", cell: (session) => metadata(session.metadata) },
-    { title: "Session id", kind: "minor", cell: (session) => h("code", { class: "id" }, name(session.sessionId, 16)) },
+    { title: "Session id", kind: "minor", cell: shortId },
     { title: "TTL", kind: "number", cell: (session) => duration(session.ttl) },
     { title: "Age", kind: "number", cell: (session) => since(session.createdAt) },
   ]);
-}
-
-/**
- * @param {string} sessionId
- * @param {Route} route
- */
-export function sessionPage(sessionId, { params }) {
-  /** @type {Resource<Api.Session>} */
-  const session = poll(pathOf("sessions", sessionId));
-  if (["session-ended", "unknown-session"].includes(session.error?.code ?? "")) {
-    const words =
-      session.error?.code === "session-ended" ? "has ended" : "has ended long ago, or is not visible to you";
-    return [heading("Session"), sheet(empty(["The session ", name(sessionId), ` ${words}.`]))];
-  }
-  if (!session.data) return [heading("Session"), sheet(pending(session))];
-
-  const readable = { locks: may("read", "lock"), elections: may("read", "election") };
-  const isOpen = session.data.state === "open";
-  const end =
-    isOpen && mayEndSession(session.data) && action("End the session", () => endSession(sessionId, readable), "x");
-  return [
-    heading(name(session.data.clientId, Infinity), isOpen ? status("good", "Open") : status("warn", "Closing"), end),
-    sheet(loaded(session, sessionFacts)),
-    readable.locks && lockPanels(sessionId, params.get("after")),
-    readable.elections && electionPanel(sessionId),
-  ];
-}
-
-/** @param {Api.Session} session */
-function sessionFacts({ sessionId, createdAt, lastHeartbeat, longestSilence, ttl, metadata: entries }) {
-  return facts([
-    ["Session id", h("code", { class: "id" }, sessionId)],
-    ["Opened", relative(createdAt)],
-    ["TTL", duration(ttl)],
-    ["Last keep-alive", lastHeartbeat ? relative(lastHeartbeat) : none()],
-    ["Longest silence", longestSilence === null ? none() : duration(longestSilence)],
-    Object.keys(entries).length > 0 && ["Details", metadata(entries, 256)],
-  ]);
-}
-
-/**
- * @param {string} session
- * @param {string | null} after
- */
-function lockPanels(session, after) {
-  const [page, all] = [list(LOCKS, { session, after }), scan(LOCKS, { session })];
-  if (!page.data || !all.data) return panel("Locks", pending(page.data ? all : page));
-  // A long scan is older than the page, which must not contradict its totals.
-  const whole = after === null && page.data.next === null ? page.data : all.data;
-  if (whole.rows.length === 0) return panel("Locks", empty("It neither holds nor waits for a lock."));
-  const byRelation = (/** @type {Api.Lock[]} */ locks) => Map.groupBy(locks, (lock) => relation(lock, session));
-  const [onPage, totals] = [byRelation(page.data.rows), byRelation(whole.rows)];
-  const panels = ["Waits for", "Holds", "Holds or waits for"].map((title) => {
-    const total = totals.get(title) ?? [];
-    // One wait must not get lost behind pages of held locks.
-    const shown = onPage.get(title) ?? total.slice(0, ROWS);
-    const amount = portion(shown.length, Math.max(shown.length, total.length), "lock", whole.next !== null);
-    return shown.length > 0 && panel(title, locksTable(shown), amount);
-  });
-  return loaded(page, (data) => [panels, pager(data)]);
-}
-
-/**
- * A list names only the first holders and waiters of a lock, so a crowded one may not tell.
- * @param {Api.Lock} lock
- * @param {string} session
- * @returns {string}
- */
-function relation({ holders, holderCount, queue, queueLength }, session) {
-  const isOwn = (/** @type {Api.Party} */ party) => party.sessionId === session;
-  if (holders.some(isOwn)) return "Holds";
-  if (queue.some(isOwn) || holders.length === holderCount) return "Waits for";
-  return queue.length === queueLength ? "Holds" : "Holds or waits for";
-}
-
-/** @param {string} session */
-function electionPanel(session) {
-  const { rows = [], next = null } = scan(ELECTIONS, { session }).data ?? {};
-  const shown = rows.slice(0, ROWS);
-  const amount = portion(shown.length, rows.length, "election", next !== null);
-  return rows.length > 0 && panel("Elections", electionsTable(shown), amount);
 }

@@ -6,7 +6,7 @@ import { h } from "../lib/dom.js";
 import { count, duration, number } from "../lib/format.js";
 import { loadHistory } from "../lib/load.js";
 import { href } from "../lib/routes.js";
-import { poll } from "../lib/store.js";
+import { groupsOf, leaderless, pollShards } from "../lib/shards.js";
 import { chart } from "../parts/chart.js";
 import { action, empty, facts, footnote, heading, loaded, panel, scrollable, sheet, table } from "../parts/layout.js";
 import { movesPanel, shardLink } from "../parts/moves.js";
@@ -27,11 +27,10 @@ const ROLES = {
 };
 
 export function shardsPage() {
-  /** @type {Resource<Api.Shards>} */
-  const all = poll("/cluster/shards");
+  const all = pollShards();
   const legend = Object.values(ROLES).map((role) => h("span", {}, mark(role), ` ${role.words}`));
   return [
-    heading("Shards", all.data && summary(all.data.shards)),
+    heading("Shards", all.data && summary(all.data)),
     panel(
       "Replicas by node",
       loaded(all, (data) => [map(groupsOf(data)), footnote(h("span", { class: "pairs" }, legend))]),
@@ -44,8 +43,7 @@ export function shardsPage() {
 
 /** @param {string} id */
 export function shardPage(id) {
-  /** @type {Resource<Api.Shards>} */
-  const all = poll("/cluster/shards");
+  const all = pollShards();
   const shard = all.data && groupsOf(all.data).find((group) => String(group.id) === id);
   if (!shard) return [heading("Shard"), sheet(loaded(all, () => empty("The cluster has no such shard.")))];
   const leader = shard.leader === null ? status("bad", "No leader") : status("good", `Led by node ${shard.leader}`);
@@ -58,17 +56,15 @@ export function shardPage(id) {
   ];
 }
 
-/** @param {Api.Shards} all */
-function groupsOf({ placement, shards }) {
-  return placement ? [placement, ...shards] : shards;
-}
-
-/** @param {Api.Shard[]} shards */
-function summary(shards) {
-  const leaderless = shards.filter((shard) => shard.leader === null).length;
-  const degraded = shards.filter((shard) => shard.replicas.some((replica) => !replica.reachable)).length;
+/** @param {Api.Shards} groups */
+function summary({ placement, shards }) {
+  const unled = leaderless({ placement: null, shards }).length;
+  const isDegraded = (/** @type {Api.Shard} */ shard) => shard.replicas.some((replica) => !replica.reachable);
+  const degraded = shards.filter(isDegraded).length;
   const all = count(shards.length, "shard");
-  if (leaderless > 0) return status("bad", `${leaderless} of ${all} without a leader`);
+  if (unled > 0) return status("bad", `${unled} of ${all} without a leader`);
+  if (placement?.leader === null) return status("bad", "Shard 0 has no leader");
+  if (degraded === 0 && placement && isDegraded(placement)) return status("warn", "Shard 0 is short of a replica");
   return degraded > 0
     ? status("warn", `${degraded} of ${all} short of a replica`)
     : status("good", `${all}, all replicas reachable`);

@@ -1,13 +1,15 @@
 // The graph of who waits for whom.
 
+import { mayReadAllLocks } from "../lib/access.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, portion } from "../lib/format.js";
+import { blockersOf, pollWaits } from "../lib/locks.js";
 import { href } from "../lib/routes.js";
 import { LOCKS, list } from "../lib/scan.js";
-import { hasCycle, waitTrees } from "../lib/wait-graph.js";
-import { footnote, heading, loaded, scrollable, sheet } from "../parts/layout.js";
+import { waitTrees } from "../lib/wait-graph.js";
+import { footnote, heading, loaded, panel, scrollable } from "../parts/layout.js";
 import { emptyList, listParams, nameFilter, searchLimit } from "../parts/lists.js";
-import { client, link, quiet, since, status } from "../parts/text.js";
+import { client, link, name, prose, quiet, since, status } from "../parts/text.js";
 
 /** @typedef {import("../lib/wait-graph.js").Vertex} Vertex */
 
@@ -21,7 +23,49 @@ const LEAVES = 3;
 export function waitsPage() {
   const locks = list(LOCKS, { held: "false", ...listParams(), limit: MAX_LOCKS });
   const summary = quiet("Each client waits for the lock before it, and holds the locks after it.");
-  return [heading("Wait graph", summary, nameFilter()), sheet(loaded(locks, graph))];
+  return [
+    heading("Wait graph", summary, nameFilter()),
+    panel("Deadlocks", loaded(pollWaits(), deadlocks)),
+    panel("Waits", loaded(locks, graph)),
+  ];
+}
+
+/** @param {Api.Waits} waits */
+function deadlocks({ cycles, incomplete }) {
+  const nothing = mayReadAllLocks() ? "None was found." : "None was found among the locks that you may read.";
+  return [
+    cycles.length > 0 && scrollable("Deadlocks", cycles.slice(0, TREES).map(cycleView)),
+    cycles.length > TREES && footnote(`Showing ${portion(TREES, cycles.length, "deadlock")}.`),
+    incomplete !== null && footnote(status("warn", "The search was incomplete: ", prose(incomplete), ".")),
+    cycles.length === 0 && incomplete === null && footnote(nothing),
+  ];
+}
+
+/**
+ * Draws a cycle as a chain that ends with the client with which it starts.
+ * @param {Api.Cycle} cycle
+ */
+function cycleView({ steps, length }) {
+  const [first] = steps;
+  if (!first) return null;
+  const isWhole = steps.length === length;
+  /** @type {(kind: string, label: Child, next: Child) => Child} */
+  const vertex = (kind, label, next) =>
+    h("ul", {}, h("li", {}, h("div", { class: `vertex cycle ${kind}` }, label), next));
+  /** @type {(step: Api.Cycle["steps"][number]) => Child} */
+  const party = (step) => [client(step), quiet(isWhole && step === first ? "closes the cycle" : "waiting")];
+  const chain = steps.reduce(
+    (/** @type {Child} */ next, step) =>
+      vertex("lock", [link("locks", step.waitsFor), quiet("awaited")], vertex("session", party(step), next)),
+    null,
+  );
+  const words = "Possible deadlock: these clients wait for each other until one of them releases or gives up.";
+  return h(
+    "div",
+    { class: "wait-tree", "data-key": first.sessionId },
+    h("p", {}, status("bad", words, !isWhole && ` Showing ${portion(steps.length, length, "client")}.`)),
+    isWhole ? vertex("session", [client(first), quiet("waiting")], chain) : chain,
+  );
 }
 
 /** @param {Rows<Api.Lock>} page */
@@ -29,17 +73,9 @@ function graph(page) {
   const { rows: locks, next } = page;
   if (locks.length === 0) return searchLimit(page, "contended lock") || emptyList("contended locks");
   const trees = waitTrees(locks);
-  const cycle = "Possible deadlock: these clients wait for each other until one of them releases or gives up.";
   const drawings = trees
     .slice(0, TREES)
-    .map((tree) =>
-      h(
-        "div",
-        { class: "wait-tree", "data-key": keyOf(tree) },
-        hasCycle(tree) && h("p", {}, status("bad", cycle)),
-        h("ul", {}, branch(tree)),
-      ),
-    );
+    .map((tree) => h("div", { class: "wait-tree", "data-key": keyOf(tree) }, h("ul", {}, branch(tree))));
   return [
     scrollable("Wait graph", drawings),
     trees.length > TREES && footnote(`${count(trees.length - TREES, "smaller tree")} not shown. Filter to see more.`),
@@ -53,14 +89,14 @@ function graph(page) {
  * @returns {Child}
  */
 function branch(vertex) {
-  const { lock, children, isRepeat, inCycle } = vertex;
+  const { lock, children, isRepeat } = vertex;
   const shown = children.filter(
     (child, index) => !lock || index < LEAVES || child.isRepeat || child.children.length > 0,
   );
   const hidden = lock && !isRepeat ? lock.queueLength - shown.length : 0;
   const more =
     lock && hidden > 0 && h("a", { class: "more", href: href("locks", lock.lockName) }, count(hidden, "more waiter"));
-  const kinds = ["vertex", lock ? "lock" : "session", isRepeat && "repeat", inCycle && "cycle"];
+  const kinds = ["vertex", lock ? "lock" : "session", isRepeat && "repeat"];
   return h(
     "li",
     { "data-key": keyOf(vertex) },
@@ -70,15 +106,9 @@ function branch(vertex) {
 }
 
 /** @param {Vertex} vertex */
-function label({ lock, party, isRepeat, inCycle, waits }) {
-  const repeat = isRepeat && (inCycle ? "closes the cycle" : "also drawn elsewhere");
-  if (lock) {
-    const [holder] = lock.holders;
-    return [
-      link("locks", lock.lockName),
-      quiet(repeat || (holder ? ["held for ", since(holder.acquiredAt)] : "not held")),
-    ];
-  }
+function label({ lock, party, isRepeat, waits }) {
+  const repeat = isRepeat && "also drawn elsewhere";
+  if (lock) return [link("locks", lock.lockName), quiet(repeat || lockState(lock))];
   if (!party) return null;
   const state =
     "waitingSince" in party
@@ -87,6 +117,15 @@ function label({ lock, party, isRepeat, inCycle, waits }) {
         ? `blocks ${count(waits, "request")}`
         : "shares it";
   return [client(party), quiet(repeat || state)];
+}
+
+/** @param {Api.Lock} lock */
+function lockState(lock) {
+  const [first] = blockersOf(lock);
+  if (!first) return lock.lockDelayUntil ? "in its lock delay" : "not held";
+  return first.lockName === lock.lockName
+    ? ["held for ", since(first.acquiredAt)]
+    : ["blocked by ", name(first.lockName)];
 }
 
 /** @param {Vertex} vertex */

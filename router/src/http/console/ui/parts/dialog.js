@@ -1,54 +1,51 @@
-// Dialogs, and the procedure that every change follows.
+// Dialogs, and the short message that follows a change.
 
-import { Problem } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
-import { capitalize } from "../lib/format.js";
-import { refresh } from "../lib/store.js";
-import { placeholder } from "./layout.js";
-import { prose, status } from "./text.js";
+import { status } from "./text.js";
 
-const TOAST_MS = 6000;
-/** The refusals that mean that the target of a change is no longer as it was. */
-const CONFLICTS = ["held", "lock-free", "version-mismatch"];
-
-/**
- * The question that the current state leads to.
- * @typedef {object} Question
- * @property {Child} title
- * @property {Child} body Says who is affected, and what follows.
- * @property {string} state Equal states are the same question.
- * @property {Answer} [answer] Absent if nothing can be done.
- */
-
-/**
- * @typedef {object} Answer
- * @property {Child} label
- * @property {() => Promise<unknown>} run
- * @property {Child} done
- */
-
-/**
- * @typedef {object} Change
- * @property {() => Promise<Question>} ask Reads the current state.
- * @property {string} [expected] The state that the page showed.
- * @property {string} changed The notice for a state that has changed.
- * @property {HTMLElement} [fields] Inputs that keep their content when the question changes.
- * @property {() => string | null} [check] Returns what is wrong with the inputs.
- * @property {boolean} [isDestructive]
- */
+/** @type {Record<"good" | "warn", number>} */
+const TOAST_MS = { good: 6000, warn: 20_000 };
 
 let toastTimer = 0;
 
 /**
  * Opens a modal dialog. Its content needs an element with the id `dialog-title`.
- * @param {Child[]} content
+ * @param {Child} content
+ * @param {() => boolean} [hasUnsavedText] If so, the dialog asks before it is dismissed, and the tab before it closes.
  */
-export function openDialog(...content) {
+export function openDialog(content, hasUnsavedText = () => false) {
   const dialog = h("dialog", { "aria-labelledby": "dialog-title" }, content);
-  dialog.onclose = () => dialog.remove();
+  /** @param {Event} event */
+  const beforeUnload = (event) => {
+    if (dialog.open && hasUnsavedText()) event.preventDefault();
+  };
+  dialog.oncancel = (event) => {
+    if (hasUnsavedText() && !confirm("Discard your changes?")) event.preventDefault();
+  };
+  // A browser lets a page refuse only the first of two presses of Escape.
+  dialog.onkeydown = (event) => {
+    if (event.key !== "Escape" || event.isComposing) return;
+    event.preventDefault();
+    dismissDialog();
+  };
+  dialog.onclose = () => {
+    removeEventListener("beforeunload", beforeUnload);
+    dialog.remove();
+  };
+  addEventListener("beforeunload", beforeUnload);
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
+}
+
+/** Closes the open dialog, unless the reader wants to keep its text. */
+export function dismissDialog() {
+  if (document.querySelector("dialog[open]")?.dispatchEvent(new Event("cancel", { cancelable: true }))) closeDialog();
+}
+
+/** Closes the open dialog without asking. */
+export function closeDialog() {
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
 }
 
 /**
@@ -58,87 +55,18 @@ export function openDialog(...content) {
  * @param {Child} [buttons]
  */
 export function inform(title, body, buttons) {
-  const close = h("button", { type: "button", autofocus: true, onclick: () => dialog.close() }, "Close");
-  const dialog = openDialog(h("h2", { id: "dialog-title" }, title), body, h("footer", {}, buttons, close));
+  const close = h("button", { type: "button", autofocus: true, onclick: closeDialog }, "Close");
+  openDialog([h("h2", { id: "dialog-title" }, title), body, h("footer", {}, buttons, close)]);
 }
 
 /**
- * Asks before a change. Cancel has the focus and there is no form, so Enter alone never confirms. On confirmation the
- * state is read again: if it has changed, nothing is done and the dialog asks the new question.
- * @param {Change} change
+ * @param {keyof typeof TOAST_MS} tone
+ * @param {Child} message
  */
-export async function confirmChange({ ask, expected, changed, fields, check, isDestructive = true }) {
-  const [text, notice] = [
-    h("div", {}, h("h2", { id: "dialog-title" }, "Loading"), placeholder()),
-    h("div", { role: "alert" }),
-  ];
-  const cancel = h("button", { type: "button", autofocus: true, onclick: () => dialog.close() }, "Cancel");
-  const confirm = h("button", { type: "button", class: isDestructive ? "danger" : "primary", hidden: true });
-  if (fields) fields.hidden = true;
-  const dialog = openDialog(text, fields, notice, h("footer", {}, cancel, confirm));
-
-  /** @type {(tone: Tone, message: string) => void} */
-  const warn = (tone, message) => patch(notice, h("p", { class: `notice ${tone}` }, status(tone, prose(message))));
-
-  /**
-   * @param {Question} question
-   * @param {string | undefined} earlierState
-   */
-  function show({ title, body, state, answer }, earlierState) {
-    patch(text, [h("h2", { id: "dialog-title" }, title), body]);
-    patch(confirm, answer?.label);
-    confirm.hidden = !answer;
-    if (fields) fields.hidden = !answer;
-    confirm.onclick = () => attempt(() => proceed(state));
-    if (earlierState !== undefined && state !== earlierState) {
-      warn("warn", `${changed} Nothing was done.`);
-      cancel.focus();
-    }
-  }
-
-  /** @param {string} confirmedState */
-  async function proceed(confirmedState) {
-    const mistake = check?.();
-    if (mistake) return warn("bad", mistake);
-    const question = await ask();
-    if (!dialog.open) return;
-    if (question.state !== confirmedState || !question.answer) return show(question, confirmedState);
-    try {
-      await question.answer.run();
-    } catch (error) {
-      if (!CONFLICTS.includes(Problem.from(error).code)) throw error;
-      return show(await ask(), "");
-    }
-    dialog.close();
-    toast(status("good", question.answer.done));
-    refresh();
-  }
-
-  /** @param {() => Promise<void>} step */
-  async function attempt(step) {
-    if (dialog.ariaBusy) return;
-    dialog.ariaBusy = "true";
-    patch(notice, null);
-    try {
-      await step();
-    } catch (error) {
-      const { status: httpStatus, message } = Problem.from(error);
-      const advice = httpStatus === 0 || httpStatus === 504 ? ". Check the result before you try again." : "";
-      if (dialog.open) warn("bad", capitalize(message) + advice);
-      else toast(status("bad", capitalize(message) + advice));
-    } finally {
-      dialog.ariaBusy = null;
-    }
-  }
-
-  await attempt(async () => show(await ask(), expected));
-}
-
-/** @param {Child} message */
-function toast(message) {
+export function toast(tone, message) {
   const region = document.querySelector("#toast");
   if (!region) return;
-  patch(region, message);
+  patch(region, status(tone, message));
   clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => patch(region, null), TOAST_MS);
+  toastTimer = setTimeout(() => patch(region, null), TOAST_MS[tone]);
 }

@@ -56,7 +56,7 @@ export function columns(...panels) {
 /**
  * @template Row
  * @param {string} label
- * @param {Row[]} rows
+ * @param {(Row | Node)[]} rows A node stands between the other rows, across all columns.
  * @param {(row: Row) => string | number} key
  * @param {(Column<Row> | false)[]} optionalColumns
  */
@@ -64,6 +64,7 @@ export function table(label, rows, key, optionalColumns) {
   const shown = optionalColumns.filter((column) => column !== false);
   const titles = shown.map(({ title, kind }) => h("th", { scope: "col", class: kind }, h("span", {}, title)));
   const body = rows.map((row, index) => {
+    if (row instanceof Node) return h("tr", {}, h("td", { class: "wide", colspan: shown.length }, row));
     const cells = shown.map(({ cell, kind }) => h("td", { class: kind }, cell(row, index)));
     return h("tr", { "data-key": key(row) }, cells);
   });
