@@ -36,7 +36,7 @@ func timeoutOf(ctx context.Context, wait time.Duration) float64 {
 		return 0
 	}
 	remaining := time.Until(deadline)
-	if remaining >= defaultTimeout {
+	if remaining > defaultTimeout*9/10 { // this spares a try, whose limit is the default, the field
 		return 0
 	}
 	return seconds(max(minTimeout, (remaining-wait)*9/10))

@@ -130,7 +130,7 @@ fn a_request_counts_once_where_it_enters_and_without_its_wait() {
 #[test]
 fn an_acquire_whose_caller_gives_up_counts_as_failed_unless_it_has_queued() {
     let _place = place();
-    let mut dev = Dev::anywhere(&["--processes"]);
+    let dev = Dev::anywhere(&["--processes"]);
     let (port, everywhere) = (dev.port, [probes(&dev), vec![dev.port]].concat());
     let counts = || ["served", "client_error", "failed"].map(|outcome| requests(&[port], "http", "acquire", outcome));
     let (holder, waiter) = (dev.open("busy", 600.0), dev.open("hasty", 600.0));

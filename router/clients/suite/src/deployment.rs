@@ -59,7 +59,7 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Take the clients from this checkout, such as that of an earlier release
+    /// Take the clients from this checkout, such as that of another commit
     #[arg(long, value_name = "DIR")]
     checkout: Option<PathBuf>,
     /// Keep the logs of the servers in this directory

@@ -142,7 +142,10 @@ impl<'a> Servers<'a> {
             ensure!(outcome.code == expected, "expected {expected}, got {outcome}");
         } else {
             let result = timeout(START_TIMEOUT, process::output(command.args(["config", "set", "a", "b"]))).await?;
-            ensure!(result.is_ok() == case.error.is_none(), "expected {:?}, got {result:?}", case.error);
+            match &case.error {
+                Some(code) => ensure!(result.is_err(), "expected {code}, got ok"),
+                None => drop(result?),
+            }
         }
         ensure!(proxy.is_used() == case.proxied, "the proxy was {}", if case.proxied { "not used" } else { "used" });
         Ok(())

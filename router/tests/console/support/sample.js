@@ -55,7 +55,8 @@ export async function addSample(gateway) {
   const lists = ["", "locks", "waits", "sessions", "elections", "config", "services", "shards", "nodes", "events"];
   const details = ["locks/orders/42", "locks/catalog", `sessions/${billing}`, "elections/scheduler"];
   const jobs = ["jobs", "jobs/cron/report", "locks/cron/report"];
-  return [...lists, ...details, ...jobs, "config/payments/limits", "services/payments", "shards/1", "search?q=s"];
+  const others = ["config/payments/limits", "services/payments", "shards/1", "search?q=s", "sessions?show=holders"];
+  return [...lists, ...details, ...jobs, ...others];
 }
 
 /** @param {Gateway} gateway */

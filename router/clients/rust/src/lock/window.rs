@@ -38,13 +38,20 @@ const GROWTH: f64 = 0.25;
 const SHRINKAGE: f64 = 0.5;
 
 /// The window of one client.
-#[derive(Default)]
 pub(crate) struct Window {
     /// The latency of the last answer in microseconds, without its wait for the lock.
     latency_us: AtomicU64,
+    /// The lowest of those latencies. No window is small enough to beat it.
+    fastest_us: AtomicU64,
     /// Whether the state has a limit. Without one, no request locks the state.
     is_limited: AtomicBool,
     state: Mutex<State>,
+}
+
+impl Default for Window {
+    fn default() -> Window {
+        Window { latency_us: 0.into(), fastest_us: u64::MAX.into(), is_limited: false.into(), state: Mutex::default() }
+    }
 }
 
 #[derive(Default)]
@@ -58,8 +65,6 @@ struct State {
 struct Limit {
     size: f64,
     patience: Duration,
-    /// The lowest latency under this limit. No smaller window could beat it.
-    fastest: Duration,
     until: Instant,
 }
 
@@ -68,9 +73,8 @@ impl Limit {
         self.size = (self.size - SHRINKAGE).max(MIN_SIZE);
     }
 
-    fn note_answer(&mut self, latency: Duration, is_full: bool) {
-        self.fastest = self.fastest.min(latency);
-        if latency > (self.patience / 3).max(2 * self.fastest) {
+    fn note_answer(&mut self, latency: Duration, fastest: Duration, is_full: bool) {
+        if latency > (self.patience / 3).max(2 * fastest) {
             self.shrink();
         } else if is_full {
             self.size += GROWTH;
@@ -182,11 +186,13 @@ impl<'a> Ticket<'a> {
             Err(_) => return,
         };
         let latency = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed()).saturating_sub(waited);
-        self.window.latency_us.store(latency.as_micros() as u64, Relaxed);
+        let latency_us = latency.as_micros() as u64;
+        self.window.latency_us.store(latency_us, Relaxed);
+        let fastest = Duration::from_micros(self.window.fastest_us.fetch_min(latency_us, Relaxed));
         if self.patience.is_some() {
             let state = &mut *self.window.state.lock();
             if let Some(limit) = &mut state.limit {
-                limit.note_answer(latency, !state.queue.is_empty());
+                limit.note_answer(latency, fastest, !state.queue.is_empty());
             }
         }
     }
@@ -199,7 +205,7 @@ impl<'a> Ticket<'a> {
             return;
         }
         let (mut state, until) = (self.window.state.lock(), Instant::now() + LINGER);
-        let limit = state.limit.get_or_insert(Limit { size: FIRST_SIZE, patience, fastest: patience, until });
+        let limit = state.limit.get_or_insert(Limit { size: FIRST_SIZE, patience, until });
         (limit.patience, limit.until) = (patience, until);
         if self.sent.is_some() && self.patience.is_some() {
             limit.shrink();

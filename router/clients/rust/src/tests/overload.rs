@@ -8,11 +8,12 @@ use std::{
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use wardlock_protocol::*;
-use wardlock_wire::{Op, Response};
+use wardlock_wire::{Op, Refusal, Response};
 
-use super::fake::{Fake, Reply, grant, healthy, map, outcome};
-use crate::{Client, Error, LockError};
+use super::fake::{Fake, Reply, grant, healthy, map, refuse};
+use crate::{Client, Error, LockError, NodeId};
 
+const LEADER: NodeId = NodeId(1);
 const MS: Duration = Duration::from_millis(1);
 const DEADLINE: Duration = Duration::from_millis(250);
 /// The cluster's best rate, in locks a second.
@@ -21,7 +22,8 @@ const RATE: usize = 1_000;
 /// A cluster that grants one lock in each millisecond, in the order of their arrival, and never a lock named `busy…`.
 fn cluster() -> Arc<Fake> {
     let free_at = Mutex::new(Instant::now());
-    Fake::new(map(1, 1), move |_, _, op| match op {
+    Fake::new(map(1, 1), move |node, _, op| match op {
+        _ if node != LEADER => refuse(Refusal::NotLeader { hint: Some(LEADER) }),
         Op::Write(Command::Acquire(acquire)) if acquire.key.name.as_str().starts_with("busy") => Reply::Never,
         Op::Write(Command::Acquire(acquire)) => {
             let mut free_at = free_at.lock().expect("no panic");
@@ -29,7 +31,6 @@ fn cluster() -> Arc<Fake> {
             let granted = Response::Outcome(Outcome::Granted(grant(acquire, 1, Millis(0))));
             Reply::After(*free_at - Instant::now() + 5 * MS, Ok(granted))
         }
-        Op::Write(Command::Withdraw { .. }) => outcome(Outcome::Cancelled),
         _ => healthy(op),
     })
 }

@@ -3,7 +3,7 @@
 import { may, mayListSessions } from "../lib/access.js";
 import { pathOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { duration, number, portion } from "../lib/format.js";
+import { duration, number, numbered, portion } from "../lib/format.js";
 import { loadHistory, total } from "../lib/load.js";
 import { href } from "../lib/routes.js";
 import { LOCKS, scan } from "../lib/scan.js";
@@ -11,7 +11,7 @@ import { leaderless, pollShards } from "../lib/shards.js";
 import { poll } from "../lib/store.js";
 import { chart } from "../parts/chart.js";
 import { findingsPanel } from "../parts/findings.js";
-import { columns, empty, heading, loaded, panel, sheet, table } from "../parts/layout.js";
+import { columns, empty, footnote, heading, loaded, panel, sheet, table } from "../parts/layout.js";
 import { bar, link, name, none, quiet, status } from "../parts/text.js";
 import { jobsTable } from "./jobs.js";
 import { heldFor, holderOf } from "./locks.js";
@@ -184,7 +184,9 @@ function busiestClients() {
       },
     ]);
   });
-  return panel("Busiest clients", content);
+  const missing = list.data?.missingNodes ?? [];
+  const gap = missing.length > 0 && footnote(status("warn", `The requests at ${numbered("node", missing)} are missing.`));
+  return panel("Busiest clients", [content, gap]);
 }
 
 function sessionsNearExpiry() {
