@@ -93,6 +93,9 @@ func (l *link) attempt(ctx, owner context.Context, line *line, r *request) (*soc
 		}
 	case <-owner.Done():
 	}
+	if r.isTimed() && ctx.Err() == context.DeadlineExceeded {
+		room.missed()
+	}
 	// Other changes run to their end, because a transaction that stops halfway holds up other clients.
 	s.forget(id, r.Method == http.MethodGet || r.isAcquire)
 	r.inDoubt, r.isCounted = r.inDoubt || r.changes, true
@@ -106,8 +109,7 @@ func (r *request) encode(ctx context.Context) (item, *Error) {
 		wait = waitOf(ctx)
 		*r.wait = seconds(wait)
 	}
-	// The wait of any other call of that class is unknown here.
-	if r.changes && (r.class == classPlain || r.wait != nil) {
+	if r.changes && r.isTimed() {
 		r.Timeout = timeoutOf(ctx, wait)
 	}
 	object, err := marshal(r)
@@ -123,6 +125,24 @@ func (r *request) encode(ctx context.Context) (item, *Error) {
 		return item{}, newError(ErrInvalid, nil, "the request is not UTF-8")
 	}
 	return it, nil
+}
+
+// isTimed reports whether the call's latency, less its time in a lock's queue, says how busy the cluster is.
+func (r *request) isTimed() bool { return r.class == classPlain || r.wait != nil }
+
+// noteLatency tells the call's window how long its successful attempt has taken.
+func (r *request) noteLatency(ctx context.Context, s *socket, result any) {
+	if !r.isTimed() {
+		return
+	}
+	latency, limit := time.Since(r.lastSent), time.Duration(0)
+	if response, ok := result.(*granted); ok {
+		latency = max(latency-time.Duration(response.WaitedMs)*time.Millisecond, 0)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = deadline.Sub(r.lastSent) + r.queued
+	}
+	s.room[r.class].answered(latency, limit)
 }
 
 // deadline returns the context's deadline if the call may be refused for lack of time, and else zero.

@@ -30,17 +30,18 @@ func (s State) String() string {
 
 // A guard is the part that locks, sets and leaderships share. A registration has one for each of its sessions.
 type guard struct {
-	session   *Session
-	claim     *claim
-	origin    *acquisition // nil for a registration
-	lockDelay time.Duration
-	acquired  time.Time
-	giveBack  func(context.Context) error // releases the grants in the cluster
-	ctx       context.Context
-	cancel    context.CancelCauseFunc
-	changing  chan struct{}                    // a mutex that orders the calls that change the grants, the release among them
-	reported  atomic.Pointer[future[struct{}]] // if set, the release waits for it
-	onChange  func()                           // set by a registration, which outlasts the guard and reports its own end
+	session    *Session
+	claim      *claim
+	origin     *acquisition // nil for a registration
+	lockDelay  time.Duration
+	acquired   time.Time
+	giveBack   func(context.Context) error // releases the grants in the cluster
+	ctx        context.Context
+	cancel     context.CancelCauseFunc
+	changing   chan struct{}                    // a mutex that orders the calls that change the grants, the release among them
+	reported   atomic.Pointer[future[struct{}]] // if set, the release waits for it
+	onChange   func()                           // set by a registration, which outlasts the guard and reports its own end
+	superseded context.Context                  // set by a registration; ends when its instance no longer depends on this session
 
 	// The session's mutex guards these fields.
 	grants      []grant // one for each key of the claim

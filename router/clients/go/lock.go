@@ -156,7 +156,7 @@ func (l *Lock) Convert(ctx context.Context, mode Mode) error {
 		l.converting = true
 		s.mu.Unlock()
 
-		var response grant
+		var response granted
 		body := callBody{LockID: l.grant(0).ID, Mode: mode, sequence: s.begin()}
 		r := post(lockPath(l.Name())+"/convert", &body)
 		r.wait, r.class = &body.Wait, classWait

@@ -26,11 +26,12 @@ type Registration struct {
 	since    string // a watch token from before the instance was last seen, unless reads are denied
 
 	// A session's mutex comes before this one, so no method of a guard is called under it.
-	mu       sync.Mutex
-	health   Health
-	term     *guard // stands for the instance in one session
-	isListed bool   // the cluster has accepted the instance in the term's session
-	changed  chan struct{}
+	mu        sync.Mutex
+	health    Health
+	term      *guard               // stands for the instance in one session
+	isListed  bool                 // the cluster has accepted the instance in the term's session
+	supersede []context.CancelFunc // one for each term whose session may list the instance, the latest last
+	changed   chan struct{}
 }
 
 // Register registers an instance until it is deregistered or the client is closed. If its session is lost, as in a long
@@ -222,14 +223,16 @@ func (r *Registration) beginTerm(ctx context.Context) error {
 		claim.free()
 		return err
 	}
-	term, remove := &guard{onChange: r.notify}, r.removal(s)
+	superseded, supersede := context.WithCancel(r.ctx)
+	term, remove := &guard{onChange: r.notify, superseded: superseded}, r.removal(s)
 	term.giveBack = func(ctx context.Context) error { return s.settle(ctx, classCleanup, remove, nil) }
 	if err := term.adopt(r.ctx, s, claim, time.Time{}); err != nil {
+		supersede()
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ctx.Err() != nil {
+	if r.supersede = append(r.supersede, supersede); r.ctx.Err() != nil {
 		go term.release(context.Background())
 		return context.Cause(r.ctx)
 	}
@@ -336,10 +339,17 @@ func (r *Registration) currentTerm() (term *guard, isListed bool) {
 	return r.term, r.isListed
 }
 
+// setListed records what the cluster has said in a term, which makes the earlier terms unnecessary.
 func (r *Registration) setListed(term *guard, isListed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.term == term && r.isListed != isListed {
+	if r.term != term {
+		return
+	}
+	for ; len(r.supersede) > 1; r.supersede = r.supersede[1:] {
+		r.supersede[0]()
+	}
+	if r.isListed != isListed {
 		r.isListed = isListed
 		r.notifyLocked()
 	}

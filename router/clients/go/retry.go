@@ -70,7 +70,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		s, a, err := l.attempt(ctx, owner, line, r)
 		if s != nil && !wasSent {
 			// The first attempt may have waited in a queue, and that was no outage.
-			wasSent, giveUp, r.queued = true, time.Now().Add(giveUpAfter), 0
+			wasSent, giveUp = true, time.Now().Add(giveUpAfter-r.queued)
 		}
 		pause, isTransient := a.pause(), true
 		unsendable, isUnsendable := err.(unsendableError)
@@ -104,6 +104,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 					return newError(ErrInvalid, err, "cannot decode the response to %s %s", r.Method, r.Path)
 				}
 			}
+			r.noteLatency(ctx, s, result)
 			return nil
 		default:
 			problem := parseProblem(a.Status, a.Body)

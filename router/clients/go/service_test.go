@@ -125,6 +125,27 @@ func TestDeregisteringWithoutASessionStillRemovesTheInstance(t *testing.T) {
 	}
 }
 
+func TestALostSessionEndsOnlyAfterItsInstanceIsRegisteredAgain(t *testing.T) {
+	t.Parallel()
+	var sessions atomic.Int32
+	changes := make(chan string, 100)
+	owner := dial(t, wardlock.Dialer{TTL: 3 * time.Second}, gateway(t, func(c call) (int, string) {
+		switch {
+		case c.Path == "/sessions":
+			return 200, fmt.Sprintf(`{"sessionId":"%d"}`, sessions.Add(1))
+		case c.Path == "/sessions/1/keepalive":
+			return 503, `{"code":"unavailable"}`
+		case c.Method == "PUT", c.Path == "/sessions/1":
+			changes <- c.Method
+		}
+		return 200, `{"sessionId":"1"}`
+	}))
+	must(owner.Register(ctx, web(t, 80)))
+	if got := [3]string{receive(t, changes), receive(t, changes), receive(t, changes)}; got != [3]string{"PUT", "PUT", "DELETE"} {
+		t.Fatalf("the changes are %v", got)
+	}
+}
+
 func TestADeniedRegistrationEnds(t *testing.T) {
 	t.Parallel()
 	var sessionsEnd, isDenied atomic.Bool

@@ -46,7 +46,8 @@ type Session struct {
 	deadline   time.Time
 	inJeopardy bool
 	guards     map[*guard]struct{}
-	lockDelay  time.Duration // the longest lock delay of the guards that were lost with the session
+	lockDelay  time.Duration     // the longest lock delay of the guards that were lost with the session
+	instances  []context.Context // each ends when an instance that was lost with the session no longer depends on it
 	use        use
 	seq, low   uint64
 	open       map[uint64]bool // the numbers of the calls whose answers are still needed
@@ -176,9 +177,13 @@ func (s *Session) keepAlive(sent time.Time) {
 	// The cluster may still have the session, with waits and with grants that arrived too late. Ending it counts as
 	// a release, so that must not cut a lock delay short.
 	s.mu.Lock()
-	lockDelay := s.lockDelay
+	lockDelay, instances := s.lockDelay, s.instances
 	s.mu.Unlock()
 	if sleep(s.client.link.ctx, lockDelay) {
+		// It would also unlist the instances before they are registered again.
+		for _, superseded := range instances {
+			<-superseded.Done()
+		}
 		<-s.workEnded()
 		s.delete()
 	}
@@ -244,6 +249,9 @@ func (s *Session) loseLocked(reason string, cause error) {
 	}
 	for g := range s.guards {
 		s.lockDelay = max(s.lockDelay, g.lockDelay)
+		if g.superseded != nil {
+			s.instances = append(s.instances, g.superseded)
+		}
 		g.loseLocked(reason, cause)
 	}
 }

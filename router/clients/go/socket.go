@@ -39,9 +39,7 @@ const (
 const (
 	// maxWaitsInFlight leaves room for the other classes: a gateway takes about 15,000 calls in flight on a socket.
 	maxWaitsInFlight = 12_000
-	// maxActiveCalls limits the calls of each class that the gateway works on, so that a burst queues in the process,
-	// where keep-alives can pass it. A wait counts as active for waitActiveTime.
-	maxActiveCalls = 512
+	// waitActiveTime is the time for which a wait takes a place in its window.
 	waitActiveTime = 200 * time.Millisecond
 )
 
@@ -105,7 +103,7 @@ func newSocket(ctx context.Context, c connection, onMove func(*socket)) *socket 
 	s.inFlight, s.streams = map[uint64]chan answer{}, map[uint64]*stream{}
 	s.ctx, s.drop = context.WithCancelCause(ctx)
 	for class := range classUrgent {
-		s.room[class] = &window{free: maxActiveCalls}
+		s.room[class] = &window{size: windowSize{calls: maxActiveCalls}}
 	}
 	s.conn.SetReadLimit(maxAnswerBytes)
 	context.AfterFunc(s.ctx, func() { s.conn.CloseNow() })

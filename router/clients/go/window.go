@@ -14,9 +14,10 @@ var errNoRoom = errors.New("the client is overloaded: its calls queue for too lo
 // call whose deadline leaves no time for the queue, because a call that is sent too late costs as much as one that
 // succeeds. A nil window admits all.
 type window struct {
-	mu    sync.Mutex
-	free  int
-	queue linked.List // of *queuedCall
+	mu       sync.Mutex
+	inFlight int
+	size     windowSize
+	queue    linked.List // of *queuedCall
 }
 
 type queuedCall struct {
@@ -35,10 +36,10 @@ func (w *window) tryEnter() bool {
 }
 
 func (w *window) takeLocked() bool {
-	if w.free == 0 {
+	if w.inFlight >= w.size.calls || w.queue.Len() > 0 {
 		return false
 	}
-	w.free--
+	w.inFlight++
 	return true
 }
 
@@ -51,6 +52,9 @@ func (w *window) enter(ctx, owner context.Context, abort <-chan struct{}, deadli
 	if w.takeLocked() {
 		w.mu.Unlock()
 		return nil
+	}
+	if w.size.calls < maxActiveCalls {
+		limit /= 2 // the answers are slow, so they need more of the time
 	}
 	if oldest := w.queue.Front(); !deadline.IsZero() && oldest != nil && now.Sub(oldest.Value.(*queuedCall).since) > limit/4 {
 		w.mu.Unlock()
@@ -82,19 +86,34 @@ func (w *window) enter(ctx, owner context.Context, abort <-chan struct{}, deadli
 	return errInterrupted
 }
 
-// leave passes a place on to the first call that can still use it.
+// answered notes the latency of a call that had this much time in all. Zero means no limit.
+func (w *window) answered(latency, limit time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.size.answered(latency, limit)
+}
+
+// missed notes that a call had no answer at its deadline.
+func (w *window) missed() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.size.missed++
+}
+
+// leave passes the free places on to the first calls that can still use them.
 func (w *window) leave() {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for w.queue.Len() > 0 {
+	now := time.Now()
+	w.size.adapt(now, w.inFlight)
+	for w.inFlight--; w.inFlight < w.size.calls && w.queue.Len() > 0; {
 		call := w.queue.Remove(w.queue.Front()).(*queuedCall)
-		hasTime := call.latest.IsZero() || time.Now().Before(call.latest)
+		hasTime := call.latest.IsZero() || now.Before(call.latest)
 		if call.admitted <- hasTime; hasTime {
-			return
+			w.inFlight++
 		}
 	}
-	w.free++
 }

@@ -2,6 +2,8 @@ package wardlock
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,7 +11,7 @@ import (
 
 func TestAFullWindowRefusesTheCallsThatItCannotServeInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(window)
+		w := &window{inFlight: maxActiveCalls, size: windowSize{calls: maxActiveCalls}}
 		enter := func(ctx context.Context, limit time.Duration) <-chan error {
 			var deadline time.Time
 			if limit > 0 {
@@ -38,4 +40,39 @@ func TestAFullWindowRefusesTheCallsThatItCannotServeInTime(t *testing.T) {
 			t.Error("a call without a deadline does not get the only place")
 		}
 	})
+}
+
+// The cluster here serves its calls one by one, and each answer then travels for a while.
+func TestAWindowKeepsMostOfTheRateInTimeAtTwiceTheCapacity(t *testing.T) {
+	const limit, length = 250 * time.Millisecond, 4 * time.Second
+	for _, test := range []struct{ service, distance time.Duration }{
+		{time.Millisecond, 0}, {4 * time.Millisecond, 0}, {time.Millisecond / 2, 60 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cluster := &window{size: windowSize{calls: maxActiveCalls}}, make(semaphore, 1)
+			var inTime atomic.Int64
+			var calls sync.WaitGroup
+			for began := time.Now(); time.Since(began) < length; time.Sleep(test.service / 2) {
+				calls.Go(func() {
+					deadline := time.Now().Add(limit)
+					if w.enter(t.Context(), t.Context(), nil, deadline) != nil {
+						return
+					}
+					sent := time.Now()
+					cluster <- struct{}{}
+					time.Sleep(test.service)
+					cluster.release()
+					time.Sleep(test.distance)
+					w.answered(time.Since(sent), limit)
+					if w.leave(); time.Now().Before(deadline) {
+						inTime.Add(1)
+					}
+				})
+			}
+			calls.Wait()
+			if capacity := int64(length / test.service); inTime.Load() < capacity*8/10 {
+				t.Errorf("%+v: %d of %d calls are in time", test, inTime.Load(), capacity)
+			}
+		})
+	}
 }

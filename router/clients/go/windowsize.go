@@ -1,0 +1,54 @@
+package wardlock
+
+import "time"
+
+const (
+	// maxActiveCalls limits the calls of each class that the gateway works on, so that a burst queues in the process,
+	// where keep-alives can pass it.
+	maxActiveCalls = 512
+	minActiveCalls = 32
+	// sizePeriod is the time between two changes of a window's size.
+	sizePeriod = 100 * time.Millisecond
+)
+
+// A windowSize shrinks while most answers take more than a fifth of their calls' time, and grows otherwise. The rest of
+// that time is for the queue, the work and the release. Calls without a deadline never make it shrink.
+type windowSize struct {
+	calls int
+	// base is the latency without a queue. A distant or slow cluster needs more calls in flight, not fewer.
+	base time.Duration
+
+	// These fields are about the period since the last change.
+	since              time.Time
+	fast, slow, missed int
+	least              time.Duration // the lowest latency
+}
+
+func (s *windowSize) answered(latency, limit time.Duration) {
+	if s.fast+s.slow == 0 || latency < s.least {
+		s.least = latency
+	}
+	if limit > 0 && latency > max(limit/5, min(2*s.base, limit/2)) {
+		s.slow++
+	} else {
+		s.fast++
+	}
+}
+
+// adapt changes the size if its period is over.
+func (s *windowSize) adapt(now time.Time, inFlight int) {
+	if now.Sub(s.since) < sizePeriod {
+		return
+	}
+	hasAnswers := s.fast+s.slow > 0
+	if hasAnswers && (s.least < s.base || inFlight <= minActiveCalls) {
+		s.base = s.least
+	}
+	// Missed calls count only if nothing is answered, because those of one dead shard must not hold up the others.
+	if isSlow := s.slow > s.fast || !hasAnswers && s.missed > 0; !isSlow {
+		s.calls = min(s.calls+s.calls/4, maxActiveCalls)
+	} else if inFlight > minActiveCalls {
+		s.calls = max(min(s.calls, inFlight)*2/3, minActiveCalls)
+	}
+	s.since, s.fast, s.slow, s.missed = now, 0, 0, 0
+}
