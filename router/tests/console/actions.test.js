@@ -52,7 +52,10 @@ test("a double click confirms only the question that was read", async () => {
   await handOver();
   // A second tap has no click count, but it comes as soon as the question has changed.
   await button(page, "Take it from ann").evaluate((/** @type {HTMLElement} */ confirm) => {
-    new MutationObserver(() => setTimeout(() => confirm.click())).observe(confirm, { subtree: true, characterData: true });
+    new MutationObserver(() => setTimeout(() => confirm.click())).observe(confirm, {
+      subtree: true,
+      characterData: true,
+    });
   });
   await button(page, "Take it from ann").click();
   // A slow double click outlasts any delay.

@@ -3,12 +3,15 @@
 import { execFileSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { chromium, firefox } from "playwright-core";
+import { chromium } from "playwright-core";
+import { firefox } from "playwright-for-firefox";
 
-export const IS_FIREFOX = process.env.CONSOLE_BROWSER === "firefox";
+const IS_FIREFOX = process.env.CONSOLE_BROWSER === "firefox";
+/** Later releases of Playwright need `emulation.setMediaFeaturesOverride`, which Debian's Firefox 153 lacks. */
+const BROWSER = IS_FIREFOX ? /** @type {typeof chromium} */ (/** @type {unknown} */ (firefox)) : chromium;
 
 export function launch() {
-  return (IS_FIREFOX ? firefox : chromium).launch(options());
+  return BROWSER.launch(options());
 }
 
 /**
@@ -45,7 +48,7 @@ export function launchWithCertificate(home, certs) {
   writeFileSync(join(profile, "Default", "Preferences"), JSON.stringify(preferences));
   const firefoxUserPrefs = { "security.default_personal_cert": "Select Automatically" };
   const settings = { ...options(), firefoxUserPrefs, env: { ...process.env, HOME: home } };
-  return (IS_FIREFOX ? firefox : chromium).launchPersistentContext(profile, settings);
+  return BROWSER.launchPersistentContext(profile, settings);
 }
 
 function options() {

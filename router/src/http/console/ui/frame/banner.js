@@ -57,7 +57,12 @@ function trouble({ data, error }, isStale) {
       )} ${down.length === 1 ? "is" : "are"} unreachable.`,
     unled.length > 0 && `${numbered("shard", unled)} ${unled.length === 1 ? "has" : "have"} no leader.`,
     isStale && "this page is read from replicas that may be behind, so nothing on it can be changed.",
-    down.length > 0 && unled.length === 0 && !isStale && !error && "every shard has a leader.",
+    down.length > 0 &&
+      unled.length === 0 &&
+      !isStale &&
+      !error &&
+      shards.every(hasMajority) &&
+      "every shard has a leader.",
   ].filter((sentence) => sentence !== false);
   if (sentences.length === 0) return null;
   const tone = unled.length > 0 ? "bad" : "warn";
@@ -66,4 +71,12 @@ function trouble({ data, error }, isStale) {
     h("a", { href: href("shards") }, "Shards"),
   ];
   return h("p", { class: `notice ${tone}` }, status(tone, sentences.map(capitalize).join(" ")), links);
+}
+
+/**
+ * A leader that has lost its followers still reports itself for a while.
+ * @param {Api.Shard} shard
+ */
+function hasMajority({ replicas }) {
+  return 2 * replicas.filter((replica) => replica.reachable).length > replicas.length;
 }

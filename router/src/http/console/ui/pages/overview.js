@@ -185,7 +185,8 @@ function busiestClients() {
     ]);
   });
   const missing = list.data?.missingNodes ?? [];
-  const gap = missing.length > 0 && footnote(status("warn", `The requests at ${numbered("node", missing)} are missing.`));
+  const gap =
+    missing.length > 0 && footnote(status("warn", `The requests at ${numbered("node", missing)} are missing.`));
   return panel("Busiest clients", [content, gap]);
 }
 
