@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ffi::OsString,
     fs, io,
     path::Path,
     sync::{Arc, Mutex},
@@ -107,7 +108,7 @@ async fn execute(command: &Value) -> Result<Value, Failure> {
 
 async fn connect(command: &Value) -> Result<Client, Failure> {
     let (client, token_file) = if command["addresses"].is_null() {
-        (connect_by_environment().await?, variable("WARDLOCK_TOKEN_FILE"))
+        (connect_by_environment().await?, token_file_of_environment()?)
     } else {
         let relayed = command.clone();
         let connecting = Box::pin(async move { connect_through_relays(&relayed).await });
@@ -133,6 +134,15 @@ async fn connect_by_environment() -> Result<Client, Failure> {
         };
         Failure(code, error.to_string())
     })
+}
+
+/// The library takes a function and no file, so the driver checks the file at the start, as the CLI does.
+fn token_file_of_environment() -> Result<Option<OsString>, Failure> {
+    let file = variable("WARDLOCK_TOKEN_FILE");
+    if file.as_ref().is_some_and(|file| fs::read_to_string(file).unwrap_or_default().trim().is_empty()) {
+        return Err(Failure("unauthenticated", "WARDLOCK_TOKEN_FILE has no token".to_owned()));
+    }
+    Ok(file)
 }
 
 async fn connect_through_relays(command: &Value) -> Result<Client, Failure> {
