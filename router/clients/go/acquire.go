@@ -76,7 +76,9 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 	if a.waits && a.holder != nil {
 		err = a.checkNesting(c)
 	}
-	if err == nil {
+	if err == nil && a.isHopeless(c, began) {
+		err = noRoomError()
+	} else if err == nil {
 		err = a.obtain(ctx, g, p, began)
 	}
 	took, code := time.Since(began), codeOf(err)
@@ -85,6 +87,20 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 	}
 	c.observer.emitFor(ctx, ClientEvent{Type: EventWaited, Name: a.keys[0].name, Duration: took, Acquired: err == nil})
 	return err
+}
+
+// isHopeless reports whether the window would refuse the request. Asking before anything is prepared keeps a refusal
+// much cheaper than a grant, so that an overloaded process still has its CPU for the others.
+func (a *acquisition) isHopeless(c *Client, now time.Time) bool {
+	if a.deadline.IsZero() {
+		return false
+	}
+	class := classPlain
+	if a.waits {
+		class = classWait
+	}
+	s := c.link.openSocket()
+	return s != nil && s.room[class].refuses(now, a.deadline)
 }
 
 // obtain makes requests until one is granted, or until no further one can help.

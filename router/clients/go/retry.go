@@ -78,7 +78,7 @@ func (l *link) do(ctx, owner context.Context, r *request, result any) error {
 		case err == errInterrupted:
 			continue
 		case err == errNoRoom:
-			return newError(ErrUnavailable, err, "the call cannot be served in time, and was not sent")
+			return noRoomError()
 		case isUnsendable:
 			return unsendable.reason
 		case err == errKeyExpires:

@@ -10,6 +10,10 @@ import (
 
 var errNoRoom = errors.New("the client is overloaded: its calls queue for too long")
 
+func noRoomError() *Error {
+	return &Error{Code: ErrUnavailable, Detail: "the call cannot be served in time, and was not sent", cause: errNoRoom}
+}
+
 // A window limits the calls that are sent and unanswered, and queues the others in their order of arrival. It refuses a
 // call whose deadline leaves no time for the queue, because a call that is sent too late costs as much as one that
 // succeeds. A nil window admits all.
@@ -47,22 +51,18 @@ func (w *window) takeLocked() bool {
 // zero. It returns errInterrupted if one of the contexts ends first, or abort is closed.
 func (w *window) enter(ctx, owner context.Context, abort <-chan struct{}, deadline time.Time) error {
 	now := time.Now()
-	limit := deadline.Sub(now)
 	w.mu.Lock()
 	if w.takeLocked() {
 		w.mu.Unlock()
 		return nil
 	}
-	if w.size.calls < maxActiveCalls {
-		limit /= 2 // the answers are slow, so they need more of the time
-	}
-	if oldest := w.queue.Front(); !deadline.IsZero() && oldest != nil && now.Sub(oldest.Value.(*queuedCall).since) > limit/4 {
+	if w.refusesLocked(now, deadline) {
 		w.mu.Unlock()
 		return errNoRoom
 	}
 	call := &queuedCall{since: now, admitted: make(chan bool, 1)}
 	if !deadline.IsZero() {
-		call.latest = now.Add(limit / 2)
+		call.latest = now.Add(w.patienceLocked(now, deadline))
 	}
 	element := w.queue.PushBack(call)
 	w.mu.Unlock()
@@ -84,6 +84,26 @@ func (w *window) enter(ctx, owner context.Context, abort <-chan struct{}, deadli
 		w.leave()
 	}
 	return errInterrupted
+}
+
+// refuses reports whether enter would return errNoRoom at once.
+func (w *window) refuses(now, deadline time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.refusesLocked(now, deadline)
+}
+
+func (w *window) refusesLocked(now, deadline time.Time) bool {
+	oldest := w.queue.Front()
+	return oldest != nil && !deadline.IsZero() && now.Sub(oldest.Value.(*queuedCall).since) > w.patienceLocked(now, deadline)/2
+}
+
+// patienceLocked returns the time for which a new call may queue.
+func (w *window) patienceLocked(now, deadline time.Time) time.Duration {
+	if w.size.calls < maxActiveCalls {
+		return deadline.Sub(now) / 4 // the answers are slow, so they need more of the time
+	}
+	return deadline.Sub(now) / 2
 }
 
 // answered notes the latency of a call that had this much time in all. Zero means no limit.

@@ -1,3 +1,5 @@
+//go:build unix
+
 // Overload measures how one client keeps its deadlines when it is offered more locks than it or its cluster can serve.
 //
 //	overload [-deadline 250ms] [-duration 6s] [URL...]
@@ -19,6 +21,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	wardlock "example.invalid/wardlock/router/clients/go"
@@ -53,8 +56,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("| offered/s | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB |")
-	fmt.Println("|---|---|---|---|---|---|---|")
+	fmt.Println("| offered/s | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |")
+	fmt.Println("|---|---|---|---|---|---|---|---|")
 	var best float64
 	for offered := float64(firstRate); best == 0 || offered < best*rateGrowth*rateGrowth; offered *= rateGrowth {
 		if best = max(best, offer(client, offered, *duration/3).rate); best == 0 {
@@ -73,6 +76,7 @@ func main() {
 func offer(client *wardlock.Client, rate float64, length time.Duration) *round {
 	r, prefix := new(round), "overload/"+rand.Text()+"/"
 	var calls sync.WaitGroup
+	cpuBefore := cpuTime()
 	for began, started := time.Now(), 0; time.Since(began) < length; time.Sleep(time.Millisecond) {
 		for due := int(time.Since(began).Seconds() * rate); started < due; started++ {
 			name := prefix + strconv.Itoa(started)
@@ -80,6 +84,7 @@ func offer(client *wardlock.Client, rate float64, length time.Duration) *round {
 		}
 	}
 	calls.Wait()
+	cpuShare := (cpuTime() - cpuBefore).Seconds() / length.Seconds()
 	time.Sleep(time.Second)
 	var left struct{ Locks []struct{} }
 	if err := client.Call(context.Background(), http.MethodGet, "/locks?limit=1000&prefix="+prefix, nil, &left); err != nil {
@@ -88,9 +93,17 @@ func offer(client *wardlock.Client, rate float64, length time.Duration) *round {
 	r.rate, r.held = float64(r.inTime.Load())/length.Seconds(), len(left.Locks)
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
-	fmt.Printf("| %.0f | %.0f | %d | %d | %d | %d | %d |\n",
-		rate, r.rate, r.refused.Load(), r.failed.Load(), r.late.Load(), r.held, memory.Sys/1e6)
+	fmt.Printf("| %.0f | %.0f | %d | %d | %d | %d | %d | %.0f %% |\n",
+		rate, r.rate, r.refused.Load(), r.failed.Load(), r.late.Load(), r.held, memory.Sys/1e6, 100*cpuShare)
 	return r
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		log.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 func (r *round) call(client *wardlock.Client, name string) {
