@@ -170,6 +170,7 @@ impl SessionBuilder {
             lock_delay: Mutex::default(),
             guards: watch::Sender::new(()),
             work: watch::Sender::new(()),
+            listings: watch::Sender::new(()),
         };
         let session = Session { inner: Arc::new(inner) };
         session.client().router().closing.add(&session)?;
@@ -207,6 +208,8 @@ struct SessionInner {
     guards: watch::Sender<()>,
     /// It has one receiver for each function that runs under a guard of the session.
     work: watch::Sender<()>,
+    /// It has one receiver for each instance that moves to another session if this one is lost.
+    listings: watch::Sender<()>,
 }
 
 impl Session {
@@ -285,6 +288,11 @@ impl Session {
         self.inner.work.subscribe()
     }
 
+    /// Keeps the client from ending this session after its loss, which would unlist an instance that can still serve.
+    pub(crate) fn begin_listing(&self) -> watch::Receiver<()> {
+        self.inner.listings.subscribe()
+    }
+
     pub(crate) fn note_lock_delay(&self, delay: Duration) {
         if !delay.is_zero() {
             let mut longest = self.inner.lock_delay.lock();
@@ -295,10 +303,12 @@ impl Session {
     /// Ends a lost session in the cluster, even if the program keeps its guards. An outage extends sessions, so the next
     /// request for its locks would otherwise wait for another TTL. A close skips the lock delay, so this waits that long.
     pub(crate) async fn end_after_loss(self) {
-        if self.keeps_guards() {
+        // A refusal loses a session before its deadline, and its holders need the rest of the TTL to stop.
+        if self.keeps_guards() || self.refusal().is_some() {
             return;
         }
         self.inner.work.closed().await;
+        self.inner.listings.closed().await;
         let (delay, session) = (*self.inner.lock_delay.lock(), self.downgrade());
         drop(self);
         tokio::time::sleep(delay).await;
