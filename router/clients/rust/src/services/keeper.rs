@@ -67,6 +67,7 @@ struct Current {
     health: Option<Health>,
     /// The service's events since the instance was last seen. They are read only to explain its absence.
     events: Option<Watch>,
+    _listing: watch::Receiver<()>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -93,7 +94,7 @@ impl Plan {
         let health = *self.health.borrow();
         let new = NewInstance { health, ..NewInstance::clone(&self.new) };
         let registration = RegistrationBuilder { session, new }.open().await?;
-        Ok(Current { registration, health: Some(health), events })
+        Ok(Current { registration, health: Some(health), events, _listing: session.begin_listing() })
     }
 
     async fn watch(&self) -> Result<Watch, WatchError> {

@@ -48,6 +48,22 @@ async fn an_instance_returns_after_an_outage_with_its_latest_health() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_instance_that_has_outlasted_an_outage_stays_listed_while_it_moves_to_a_new_session() {
+    let shard = Shard::new();
+    let (client, _fake) = shard.client().await;
+    let registration = register(&client, 1).await;
+    let lost = registration.session_id();
+    shard.is_down.store(true, Ordering::Relaxed);
+    sleep(A_WHILE).await;
+    shard.is_down.store(false, Ordering::Relaxed);
+    for _ in 0..3_000 {
+        assert_eq!(listed(&client).await, Some((1, Health::Passing)));
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert_ne!(registration.session_id(), lost);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_instance_that_is_deregistered_in_an_outage_does_not_return() {
     let shard = Shard::new();
     let (client, _fake) = shard.client().await;
