@@ -48,7 +48,7 @@ test("every page is accessible in light and dark, and fits a phone", async () =>
   for (const route of routes) {
     await page.goto(gateway.page(route));
     await settled(page);
-    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, route);
+    assert.equal(await page.locator("html").evaluate((html) => html.scrollWidth - html.clientWidth), 0, route);
   }
 });
 

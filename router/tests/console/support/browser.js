@@ -34,10 +34,13 @@ export class Browser {
       if (message.type() === "error" && !message.text().startsWith("Failed to load"))
         this.#incidents.push(message.text());
     });
+    // Firefox can report the requests of a document before its address.
+    /** @type {Map<import("playwright-core").Frame, string>} */
+    const origins = new Map();
     context.on("request", (request) => {
-      const isForeign =
-        !request.isNavigationRequest() && new URL(request.url()).origin !== new URL(request.frame().url()).origin;
-      if (isForeign) this.#incidents.push(`a request to ${request.url()}`);
+      const { origin } = new URL(request.url());
+      if (request.isNavigationRequest()) origins.set(request.frame(), origin);
+      else if (origin !== origins.get(request.frame())) this.#incidents.push(`a request to ${request.url()}`);
     });
     const page = await context.newPage();
     await page.goto(address);
