@@ -57,6 +57,7 @@ use std::{
 
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use wardlock_client::internal::Spellings;
 
 pub use self::{
     backend::Backend,
@@ -165,6 +166,7 @@ struct Shared<B> {
     connections: Arc<Connections>,
     /// The allowed targets of webhooks.
     targets: Targets,
+    spellings: Spellings,
     /// The certificate that any caller gets, if the gateway is open to all.
     open: OnceLock<ClientCertificate>,
 }
@@ -186,6 +188,7 @@ impl<B: Backend> Api<B> {
             connections: Connections::within("http_connections", memory.clone()),
             memory,
             targets,
+            spellings: Spellings::default(),
             open: OnceLock::new(),
         };
         Api { shared: Arc::new(shared), acting: Acting::new(backend) }

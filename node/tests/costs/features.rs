@@ -150,7 +150,8 @@ async fn sessions(meter: &mut Meter, names: &[String]) {
     meter.count("release them", "POST", "/locks:release", json!({"locks": held})).await;
     let (url, instance) =
         ("/services/web/instances/a", json!({"address": "10.0.0.1", "port": 80, "sessionId": session}));
-    meter.count("register an instance", "PUT", url, instance).await;
+    meter.count("register a service's first instance", "PUT", url, instance.clone()).await;
+    meter.count("register a further one", "PUT", "/services/web/instances/b", instance).await;
     meter.count("look up a service", "GET", "/services/web", Value::Null).await;
     meter.count("deregister", "DELETE", url, Value::Null).await;
     meter.count("close a session of four shards", "DELETE", &format!("/sessions/{session}"), Value::Null).await;

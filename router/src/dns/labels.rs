@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use ring::digest::{SHA256, digest};
+use wardlock_client::internal::dns_label;
 use wardlock_protocol::InstanceHost;
 
 /// Whether a name is its own label in a host name. Labels that start with an underscore have a meaning in RFC 2782.
@@ -33,9 +34,7 @@ impl Aliases {
             return;
         }
         let hash = digest(&SHA256, name.as_bytes()).as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-        let lower_case = name.to_ascii_lowercase();
-        let hyphenated = lower_case.replace('/', "--").replace(['.', ':'], "-");
-        for (kind, alias) in self.kinds.iter_mut().zip([hash, lower_case, hyphenated]) {
+        for (kind, alias) in self.kinds.iter_mut().zip([hash, name.to_ascii_lowercase(), dns_label(name)]) {
             kind.entry(alias).and_modify(|owner| *owner = None).or_insert_with(|| Some(name.to_owned()));
         }
     }

@@ -81,13 +81,9 @@ fn a_service_is_found_or_refused_whatever_its_name() {
         assert_eq!(put(service, port).status, 201, "{service}");
         is_found(label, port);
     }
-    for twin in ["Billing", "orderService"] {
+    for twin in ["Billing", "orderService", "orderservice", "search--api", "com-example-greeter"] {
         assert_eq!(put(twin, 9).problem(), "invalid-name", "{twin}");
     }
-
-    // A service can move to its name in lower case while its old instances run.
-    assert_eq!((put("orderservice", 7).status, put("OrderService", 8).status), (201, 200));
-    is_found("OrderService", 7);
-    assert_eq!(dev.call("DELETE", "/services/orderservice/instances/Host:1", "", &[]).status, 200);
+    assert_eq!(put("OrderService", 8).status, 200);
     is_found("OrderService", 8);
 }

@@ -140,7 +140,11 @@ pub mod internal {
         },
         lock::own::own_obstacle,
         routing::{measure::mark_as_gateway, retry_budget::failing_fast, witness::set_witnesses},
-        services::{lasting::open_registration, spelling::check_spelling, watch::changed_endpoints},
+        services::{
+            lasting::open_registration,
+            spelling::{Spellings, dns_label},
+            watch::changed_endpoints,
+        },
         session::home::{session_for, session_id_for},
         snapshot::subscription::{Subscription, Update},
         watch::{backlog::WatchMemory, pattern_index::PatternIndex},

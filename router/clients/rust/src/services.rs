@@ -25,7 +25,7 @@ use wardlock_protocol::*;
 
 use self::{
     new_instance::{NewInstance, setters},
-    spelling::{SpellingError, check_spelling},
+    spelling::SpellingError,
 };
 use crate::{
     Client, Error, Session, SessionState, error::text::limit_text, routing::unpack::unpack,
@@ -45,7 +45,7 @@ pub enum RegisterError {
     /// Clients could not connect to the address.
     #[error("the address {0}")]
     Address(#[from] AddressError),
-    /// Another service has the same name in another case.
+    /// Another service has the same DNS label.
     #[error(transparent)]
     Spelling(#[from] SpellingError),
     /// A limit is reached, or a field is outside its limits.
@@ -94,7 +94,8 @@ impl RegistrationBuilder<'_> {
         let RegistrationBuilder { session, new: NewInstance { service, instance, spec, health } } = self;
         let (key, instance) = (Key::service(Name::new(&service)?), Name::new(&instance)?);
         InstanceHost::parse(&spec.address)?;
-        check_spelling(&key.name, |query, timeout| session.client().raw().read(query, timeout)).await?;
+        let client = session.client();
+        client.inner.spellings.check(&key.name, |query, timeout| client.raw().read(query, timeout)).await?;
         if session.state() == SessionState::Lost {
             return Err(RegisterError::SessionLost);
         }

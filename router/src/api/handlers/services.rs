@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use wardlock_client::internal::check_spelling;
 use wardlock_placement::ClusterVersion;
 use wardlock_protocol::{
     Answer, ClientInfo, Command, Deregistered, InstanceSpec, InstanceView, Key, Metadata, Millis, Name, Outcome, Query,
@@ -188,7 +187,8 @@ impl<B: Backend> Api<B> {
         let health = request.health.value().unwrap_or_default();
         let (session, ttl) = (request.session_id.value(), request.ttl.value());
         check_id(&id)?;
-        let spelling = check_spelling(&service, |query, timeout| self.backend().read(query, timeout)).await;
+        let read = |query, timeout| self.backend().read(query, call.timeout.min(timeout));
+        let spelling = self.shared.spellings.check(&service, read).await;
         spelling.map_err(|error| Code::InvalidName.because(error.to_string()))?;
         let key = Key::service(service);
         let about = [key.name.as_str().as_bytes(), id.as_str().as_bytes()];
