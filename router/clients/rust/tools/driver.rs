@@ -496,7 +496,7 @@ fn millis(command: &Value, field: &str) -> Option<Duration> {
     command[field].as_u64().map(Duration::from_millis)
 }
 
-/// Dials the runner's relays in place of the addresses in the shard map.
+/// Dials the runner's relays, if it has any, in place of the addresses in the shard map.
 struct Relayed {
     endpoint: Endpoint,
     relays: Value,
@@ -510,7 +510,7 @@ impl Transport for Relayed {
 
 impl Dialer for Relayed {
     fn set_peer(&self, node: NodeId, address: String) {
-        self.endpoint.set_peer(node, self.relays[address].as_str().expect("every node has a relay").to_owned());
+        self.endpoint.set_peer(node, self.relays[&address].as_str().map(str::to_owned).unwrap_or(address));
     }
 
     fn connect_seed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, wardlock_link::CallError>> {
