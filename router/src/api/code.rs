@@ -185,7 +185,8 @@ codes! {
     InvalidJson = "invalid-json", UNPROCESSABLE_ENTITY, No, "The request is not valid",
         "The body is JSON, but not an object.";
     InvalidName = "invalid-name", UNPROCESSABLE_ENTITY, No, "The request is not valid",
-        "A name in the path is empty, too long, not UTF-8, or ends in a plain slash.";
+        "A name in the path is empty, too long or not UTF-8, ends in a plain slash, or would give a new \
+         service the DNS label of another.";
     InvalidQuery = "invalid-query", UNPROCESSABLE_ENTITY, No, "The request is not valid",
         "The query string is malformed.";
     InvalidToken = "invalid-token", UNPROCESSABLE_ENTITY, No, "The request is not valid",

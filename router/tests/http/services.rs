@@ -52,6 +52,14 @@ fn open(ttl: u64) -> Command {
     Command::OpenSession { session: SESSION, holder }
 }
 
+/// A cluster whose first answer says that the service has instances, so that its name needs no further check.
+fn with_existing_service() -> Fake {
+    let fake = Fake::new();
+    let page = ServicePage { instances: Vec::new(), total: 1, healthy: 1, more: true, revision: Revision(9) };
+    fake.answers(Answer::Service(page));
+    fake
+}
+
 fn body(more: &str) -> String {
     format!(r#"{{"address":"10.0.0.7","port":8080,"tags":["b","a","b"],"weight":3,"metadata":{{"zone":"x"}},{more}}}"#)
 }
@@ -72,7 +80,7 @@ fn document(bound_to: &str, ttl: Option<Value>) -> Value {
 #[tokio::test]
 async fn an_instance_is_bound_to_a_session() {
     for (present, status) in [(None, 201), (Some(view(OTHER, false, 5_000)), 200)] {
-        let fake = Fake::new();
+        let fake = with_existing_service();
         fake.answers(Answer::Instance(present)).will(done(None));
         let body = body(&format!(r#""sessionId":"{SESSION}""#));
         let response = fake.gateway().handle(request("PUT", INSTANCE, body)).await;
@@ -85,7 +93,7 @@ async fn an_instance_is_bound_to_a_session() {
 
 #[tokio::test]
 async fn an_instance_with_a_ttl_gets_its_own_session() {
-    let fake = Fake::new();
+    let fake = with_existing_service();
     fake.answers(Answer::Instance(None)).will(Outcome::Opened { created: WallMs(1) }).will(done(None));
     let answer = send(&fake.gateway(), "PUT", INSTANCE, body(r#""ttl":2.5"#)).await;
     assert_eq!(answer, (201, document("ttl", Some(json!(2.5)))));
@@ -94,7 +102,7 @@ async fn an_instance_with_a_ttl_gets_its_own_session() {
 
 #[tokio::test]
 async fn registering_again_with_the_same_ttl_keeps_the_session() {
-    let fake = Fake::new();
+    let fake = with_existing_service();
     fake.answers(Answer::Instance(Some(view(SESSION, true, 5_000)))).will(done(None));
     let answer = send(&fake.gateway(), "PUT", INSTANCE, body(r#""ttl":5"#)).await;
     assert_eq!(answer, (200, document("ttl", Some(json!(5)))));
@@ -109,7 +117,7 @@ async fn the_instances_earlier_session_is_closed_after_it_is_replaced() {
         (view(OTHER, false, 5_000), KeptAlive::Alive, None),
         (view(OTHER, true, 5_000), KeptAlive::Ended, Some(OTHER)),
     ] {
-        let fake = Fake::new();
+        let fake = with_existing_service();
         *fake.kept.lock().unwrap() = Some(Ok(kept));
         fake.answers(Answer::Instance(Some(present))).will(Outcome::Opened { created: WallMs(1) }).will(done(replaced));
         if replaced.is_some() {
@@ -125,7 +133,7 @@ async fn the_instances_earlier_session_is_closed_after_it_is_replaced() {
 
 #[tokio::test]
 async fn a_session_that_was_closed_meanwhile_is_replaced() {
-    let fake = Fake::new();
+    let fake = with_existing_service();
     fake.answers(Answer::Instance(Some(view(OTHER, true, 5_000))));
     fake.will(Outcome::Ended).will(Outcome::Opened { created: WallMs(1) }).will(done(None));
     let (status, _) = send(&fake.gateway(), "PUT", INSTANCE, body(r#""ttl":5"#)).await;
@@ -135,7 +143,7 @@ async fn a_session_that_was_closed_meanwhile_is_replaced() {
 
 #[tokio::test]
 async fn a_refused_registration_leaves_no_session_behind() {
-    let fake = Fake::new();
+    let fake = with_existing_service();
     fake.answers(Answer::Instance(None)).will(Outcome::Opened { created: WallMs(1) });
     fake.will(Outcome::Limit(Limit::Instances)).will(Outcome::Closing);
     let (status, problem) = send(&fake.gateway(), "PUT", INSTANCE, body(r#""ttl":5"#)).await;
@@ -271,7 +279,7 @@ async fn a_service_is_listed_in_pages() {
 
 #[tokio::test]
 async fn an_empty_tag_is_refused_and_null_means_no_tags() {
-    let fake = Fake::new();
+    let fake = with_existing_service();
     let (status, problem) = send(&fake.gateway(), "GET", "/api/v1/services/x?tag=", "").await;
     assert_eq!((status, &problem["field"]), (422, &json!("tag")));
     fake.answers(Answer::Instance(None)).will(Outcome::UnknownSession);

@@ -104,6 +104,27 @@ pub(crate) struct DeregisterRequest {
     session_id: Option<types::SessionId>,
 }
 
+/// What keeps a new instance registered.
+enum Lifetime {
+    Session(SessionId),
+    Ttl(Millis),
+}
+
+impl Lifetime {
+    fn of(session: Option<SessionId>, ttl: Option<Millis>) -> Result<Lifetime, Problem> {
+        match (session, ttl) {
+            (Some(session), None) => Ok(Lifetime::Session(session)),
+            (None, Some(ttl)) => Ok(Lifetime::Ttl(ttl)),
+            (None, None) => {
+                let detail =
+                    "sessionId or ttl is required: the instance expires with its session, or without heartbeats";
+                Err(Code::MissingField.because(detail).with("field", "ttl"))
+            }
+            (Some(_), Some(_)) => Err(Problem::field("ttl", "send sessionId or ttl, not both")),
+        }
+    }
+}
+
 impl<B: Backend> Api<B> {
     pub(crate) async fn list_services(&self, request: ListServicesRequest, call: &Call<'_>) -> CallResult {
         let consistency = Consistency::of(request.consistency, request.max_age)?;
@@ -187,6 +208,7 @@ impl<B: Backend> Api<B> {
         let health = request.health.value().unwrap_or_default();
         let (session, ttl) = (request.session_id.value(), request.ttl.value());
         check_id(&id)?;
+        let lifetime = Lifetime::of(session, ttl)?;
         let read = |query, timeout| self.backend().read(query, call.timeout.min(timeout));
         let spelling = self.shared.spellings.check(&service, read).await;
         spelling.map_err(|error| Code::InvalidName.because(error.to_string()))?;
@@ -198,8 +220,8 @@ impl<B: Backend> Api<B> {
             let (key, instance, spec) = (key.clone(), id.clone(), spec.clone());
             Register { request, key, instance, session, private, spec, health }
         };
-        let (session, done, is_new) = match (session, ttl) {
-            (Some(session), None) => {
+        let (session, done, is_new) = match lifetime {
+            Lifetime::Session(session) => {
                 // Before cluster version 8, a shard does not say whether an id is new.
                 let (command, is_new) = if self.backend().shard_map().roster.cluster_version >= ClusterVersion::LATEST {
                     (Command::StoreInstance(register(session, false)), false)
@@ -213,16 +235,10 @@ impl<B: Backend> Api<B> {
                     other => return Err(outcome::refusal(other)),
                 }
             }
-            (None, Some(ttl)) => {
+            Lifetime::Ttl(ttl) => {
                 self.register_for(ttl, &key.name, &id, call, |session| Command::Register(register(session, true)))
                     .await?
             }
-            (None, None) => {
-                let detail =
-                    "sessionId or ttl is required: the instance expires with its session, or without heartbeats";
-                return Err(Code::MissingField.because(detail).with("field", "ttl"));
-            }
-            (Some(_), Some(_)) => return Err(Problem::field("ttl", "send sessionId or ttl, not both")),
         };
         if let Some(replaced) = done.replaced {
             self.close(replaced).await;
