@@ -18,6 +18,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 const (
@@ -151,4 +152,6 @@ func register(t *testing.T, service string, instances ...instance) {
 		})
 	}
 	running.Wait()
+	// An answer may be half a second old.
+	time.Sleep(500 * time.Millisecond)
 }
