@@ -1,4 +1,4 @@
-//! How long a shard's next commit is likely to take.
+//! Estimates the duration of a shard's next commit.
 //!
 //! A write that is proposed with less time left than that ends with an unknown outcome, and costs as much as one that
 //! succeeds. So the leader refuses it.

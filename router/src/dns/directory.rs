@@ -28,7 +28,7 @@ pub struct CachingDirectory {
     hosts: Hosts,
 }
 
-/// What a label stands for.
+/// The directory keeps one entry for each label, so that the label's queries share their reads.
 struct Entry {
     /// The service whose name is the label.
     own: Source,

@@ -104,7 +104,7 @@ pub(crate) struct DeregisterRequest {
     session_id: Option<types::SessionId>,
 }
 
-/// What keeps a new instance registered.
+/// An instance stays registered while its client's session lives, or while heartbeats renew its own TTL.
 enum Lifetime {
     Session(SessionId),
     Ttl(Millis),

@@ -1,4 +1,4 @@
-// Who holds a lock, who waits for it, and who is in the way.
+// Finds the holders of a lock, its waiters, and the sessions that block them.
 //
 // A document names only the first holders and waiters of a lock. So for a crowded lock, an answer can be null: unknown.
 
