@@ -2,11 +2,11 @@
 
 // Overload measures how one client keeps its deadlines when it is offered more locks than it or its cluster can serve.
 //
-//	overload [-deadline 250ms] [-duration 6s] [URL...]
+//	overload [-deadline 250ms] [-duration 6s] [-load 2] [URL...]
 //
-// Each call takes and releases a lock with a new name. The program raises the rate until the rate of calls that succeed
-// in time stops growing, and then offers twice the best one. It fails unless 80 % of the best rate still succeeds in
-// time, no call returns more than 100 ms late, and no lock is held a second later.
+// Each call takes and releases a lock with a new name. The best rate is the highest one at which calls have succeeded in
+// time, under any load. The program offers a multiple of it, and starts again if that sets a new record. It fails unless
+// 80 % of the best rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
 package main
 
 import (
@@ -28,74 +28,115 @@ import (
 )
 
 const (
-	firstRate  = 1000
-	rateGrowth = 1.4
-	maxDelay   = 100 * time.Millisecond
-	minShare   = 0.8
+	maxDelay = 100 * time.Millisecond
+	minShare = 0.8
+	// callers make the first estimate. They move in waves, so a steady load a little above it often achieves more.
+	callers     = 256
+	probingLoad = 1.3
+	// minGain tells a new record from noise.
+	minGain = 1.05
 )
 
 var (
 	deadline = flag.Duration("deadline", 250*time.Millisecond, "the deadline of each call")
-	duration = flag.Duration("duration", 6*time.Second, "the length of the overload; each lower rate runs for a third of it")
+	duration = flag.Duration("duration", 6*time.Second, "the length of the overload; each other round runs for a quarter of it")
+	load     = flag.Float64("load", 2, "the offered rate, as a multiple of the best one")
 )
 
-// A round is the result of one rate.
+// A round is one kind of load, with its result.
 type round struct {
-	inTime, refused, failed, late atomic.Int64
+	client *wardlock.Client
+	prefix string
+	calls  sync.WaitGroup
+
+	started, inTime, refused, failed, late atomic.Int64
 
 	rate float64 // of the calls that have succeeded in time
-	held int     // the locks that are left a second later
+	held int     // the locks that are left at the end
 }
 
 func main() {
 	flag.Parse()
-	if *deadline <= 0 || *duration <= 0 {
-		log.Fatal("-deadline and -duration must be positive")
+	if *deadline <= 0 || *duration <= 0 || !(*load > 1) {
+		log.Fatal("-deadline and -duration must be positive, and -load must exceed 1")
 	}
 	client, err := wardlock.Dial(context.Background(), flag.Args()...)
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("| offered/s | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |")
+	fmt.Println("| load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |")
 	fmt.Println("|---|---|---|---|---|---|---|---|")
-	var best float64
-	for offered := float64(firstRate); best == 0 || offered < best*rateGrowth*rateGrowth; offered *= rateGrowth {
-		if best = max(best, offer(client, offered, *duration/3).rate); best == 0 {
-			log.Fatal("no call succeeds in time")
-		}
+	best := measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(*duration / 4) }).rate
+	if best == 0 {
+		log.Fatal("no call succeeds in time")
 	}
-	last := offer(client, 2*best, *duration)
+	_, best = exceed(client, best, probingLoad, *duration/4)
+	last, best := exceed(client, best, *load, *duration)
 	client.Close()
-	fmt.Printf("\nat twice the best rate, %.0f %% of it succeeds in time\n", 100*last.rate/best)
+	fmt.Printf("\nat %v times the best rate, %.0f %% of it succeeds in time\n", *load, 100*last.rate/best)
 	if last.rate < minShare*best || last.late.Load() > 0 || last.held > 0 {
 		log.Fatal("the client does not withstand the overload")
 	}
 }
 
-// offer starts calls at a steady rate, whatever becomes of the earlier ones, and prints the result.
-func offer(client *wardlock.Client, rate float64, length time.Duration) *round {
-	r, prefix := new(round), "overload/"+rand.Text()+"/"
-	var calls sync.WaitGroup
-	cpuBefore := cpuTime()
-	for began, started := time.Now(), 0; time.Since(began) < length; time.Sleep(time.Millisecond) {
-		for due := int(time.Since(began).Seconds() * rate); started < due; started++ {
-			name := prefix + strconv.Itoa(started)
-			calls.Go(func() { r.call(client, name) })
+// exceed offers a multiple of the best rate, until that stops growing. It returns the last round and the best rate.
+func exceed(client *wardlock.Client, best, multiple float64, length time.Duration) (*round, float64) {
+	for {
+		offered := multiple * best
+		r := measure(client, fmt.Sprintf("%.0f calls/s", offered), func(r *round) { r.offer(offered, length) })
+		if r.rate < minGain*best {
+			return r, max(best, r.rate)
 		}
+		best = r.rate
 	}
-	calls.Wait()
-	cpuShare := (cpuTime() - cpuBefore).Seconds() / length.Seconds()
-	time.Sleep(time.Second)
+}
+
+// measure runs a round, and prints its result.
+func measure(client *wardlock.Client, title string, start func(*round)) *round {
+	r := &round{client: client, prefix: "overload/" + rand.Text() + "/"}
+	began, cpuBefore := time.Now(), cpuTime()
+	start(r)
+	r.calls.Wait()
+	seconds, cpuSeconds := time.Since(began).Seconds(), (cpuTime() - cpuBefore).Seconds()
+	if r.inTime.Load() < r.started.Load() {
+		time.Sleep(time.Second) // cancels and releases go on in the background
+	}
 	var left struct{ Locks []struct{} }
-	if err := client.Call(context.Background(), http.MethodGet, "/locks?limit=1000&prefix="+prefix, nil, &left); err != nil {
+	if err := client.Call(context.Background(), http.MethodGet, "/locks?limit=1000&prefix="+r.prefix, nil, &left); err != nil {
 		log.Fatal(err)
 	}
-	r.rate, r.held = float64(r.inTime.Load())/length.Seconds(), len(left.Locks)
+	r.rate, r.held = float64(r.inTime.Load())/seconds, len(left.Locks)
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
-	fmt.Printf("| %.0f | %.0f | %d | %d | %d | %d | %d | %.0f %% |\n",
-		rate, r.rate, r.refused.Load(), r.failed.Load(), r.late.Load(), r.held, memory.Sys/1e6, 100*cpuShare)
+	fmt.Printf("| %s | %.0f | %d | %d | %d | %d | %d | %.0f %% |\n",
+		title, r.rate, r.refused.Load(), r.failed.Load(), r.late.Load(), r.held, memory.Sys/1e6, 100*cpuSeconds/seconds)
 	return r
+}
+
+// loop starts callers that make one call after the other.
+func (r *round) loop(length time.Duration) {
+	end := time.Now().Add(length)
+	for range callers {
+		r.calls.Go(func() {
+			for now := time.Now(); now.Before(end); now = time.Now() {
+				if !r.call(now) {
+					time.Sleep(*deadline) // a caller that is refused at once would otherwise spin
+				}
+			}
+		})
+	}
+}
+
+// offer starts calls at a steady rate. A call's time counts from its place in that schedule, even if it starts late.
+func (r *round) offer(rate float64, length time.Duration) {
+	began := time.Now()
+	for i := range int(rate * length.Seconds()) {
+		arrival := began.Add(time.Duration(float64(i) / rate * float64(time.Second)))
+		if time.Now().Before(arrival) {
+			time.Sleep(max(time.Until(arrival), time.Millisecond))
+		}
+		r.calls.Go(func() { r.call(arrival) })
+	}
 }
 
 func cpuTime() time.Duration {
@@ -106,11 +147,13 @@ func cpuTime() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-func (r *round) call(client *wardlock.Client, name string) {
-	due := time.Now().Add(*deadline)
+// call reports whether the cluster has granted the lock.
+func (r *round) call(arrival time.Time) bool {
+	due := arrival.Add(*deadline)
 	ctx, cancel := context.WithDeadline(context.Background(), due)
 	defer cancel()
-	err := client.Do(ctx, name, func(context.Context, *wardlock.Lock) error { return nil })
+	name := r.prefix + strconv.FormatInt(r.started.Add(1), 10)
+	err := r.client.Do(ctx, name, func(context.Context, *wardlock.Lock) error { return nil })
 	delay := time.Since(due)
 	switch {
 	case err == nil && delay <= 0:
@@ -123,4 +166,5 @@ func (r *round) call(client *wardlock.Client, name string) {
 	if delay > maxDelay {
 		r.late.Add(1)
 	}
+	return err == nil
 }
