@@ -1,13 +1,15 @@
 // Package wardlocktest starts a real Wardlock cluster for tests.
 //
 // It runs the program that $WARDLOCK_BINARY names, or else wardlock from $PATH. The cluster has one node, starts in
-// about a second, and stops even if the test process dies. If $WARDLOCK_TEST_SERVER has the URL of a running
-// "wardlock dev", it uses that cluster instead, and leaves it running.
+// about a second, and stops even if the test process dies. Give each test its own, so that it finds no values and no
+// job records of another test:
 //
 //	func TestCheckout(t *testing.T) {
 //		client := wardlocktest.New(t).Client(t)
 //		...
 //	}
+//
+// If $WARDLOCK_TEST_SERVER has the URL of a running "wardlock dev", all tests share that cluster and its data instead.
 package wardlocktest
 
 import (
@@ -55,7 +57,7 @@ func New(t testing.TB) *Server {
 	return server
 }
 
-// Start starts a cluster that runs until [Server.Close]. Call it in TestMain to share one cluster between tests.
+// Start starts a cluster that runs until [Server.Close]. It is for code without a [testing.TB], such as an example.
 func Start() (*Server, error) {
 	if url := os.Getenv("WARDLOCK_TEST_SERVER"); url != "" {
 		return &Server{URL: url, stop: func() error { return nil }}, nil

@@ -28,15 +28,20 @@ export interface TestClusterOptions {
 }
 
 /**
- * Starts `wardlock dev` on a free port, and waits until it is ready. If `WARDLOCK_TEST_SERVER` has the URL of a running
- * `wardlock dev` and no option is given, this uses that cluster instead, and leaves it running.
+ * Starts `wardlock dev` on a free port, and waits until it is ready. Call it in each test, so that the test finds no
+ * values and no job records of another one.
+ *
+ * If `WARDLOCK_TEST_SERVER` has the URL of a running `wardlock dev` and no option is given, all tests share that cluster
+ * and its data instead.
  *
  * @example
  * ```ts
  * import { startCluster } from "wardlock/testing";
  *
- * await using cluster = await startCluster();
- * await using client = new Wardlock(cluster.url);
+ * test("checkout", async () => {
+ *   await using cluster = await startCluster();
+ *   await using client = new Wardlock(cluster.url);
+ * });
  * ```
  */
 export async function startCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
