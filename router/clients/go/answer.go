@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -26,18 +27,24 @@ type answer struct {
 
 func (a answer) isSuccess() bool { return a.Status < 300 }
 
-// A reserver is a result with a long list. Growing that while it is decoded would take a third of the time.
-type reserver interface{ reserve(body []byte) }
+// A listResult decodes itself, so that it can make room for its lists first. Growing them would take half of the time.
+type listResult interface{ decode(body []byte) error }
 
 // decode decodes the body into result, and gives it the attached bytes if it has an [attachment].
 func (a answer) decode(result any) error {
 	if receiver, ok := result.(interface{ receive([]byte) }); ok {
 		receiver.receive(a.attached)
 	}
-	if list, ok := result.(reserver); ok {
-		list.reserve(a.Body)
+	if list, ok := result.(listResult); ok {
+		return list.decode(a.Body)
 	}
 	return unmarshal(a.Body, result)
+}
+
+// roomForObjects returns an empty list that can take the objects in a body, up to a limit.
+func roomForObjects[T any](body []byte, limit int) []T {
+	_, members, _ := bytes.Cut(body, []byte("{"))
+	return make([]T, 0, min(bytes.Count(members, []byte("{")), limit))
 }
 
 func (a answer) size() int { return len(a.Body) + len(a.attached) }
@@ -47,29 +54,43 @@ func (a answer) pause() time.Duration {
 	return max(backoff(), time.Duration(a.RetryAfterMs)*time.Millisecond)
 }
 
-// readAnswers reads a message, and reuses the memory of text and into. Attached bytes go straight to their answers.
-func readAnswers(message *bufio.Reader, text *bytes.Buffer, into *[]answer) error {
+// An inbox has the memory for reading a message. An idle socket has none, so it does not keep that of a large message.
+type inbox struct {
+	text    bytes.Buffer
+	answers []answer
+}
+
+var inboxes = sync.Pool{New: func() any { return new(inbox) }}
+
+func (in *inbox) recycle() {
+	clear(in.answers) // the callers own the bodies now, and the next message would overwrite them
+	in.text.Reset()
+	inboxes.Put(in)
+}
+
+// read reads the answers of a message. Attached bytes go straight to their answers.
+func (in *inbox) read(message *bufio.Reader) error {
 	end := bufio.ErrBufferFull
 	for end == bufio.ErrBufferFull {
 		var piece []byte
 		piece, end = message.ReadSlice(0)
-		text.Write(bytes.TrimSuffix(piece, []byte{0}))
+		in.text.Write(bytes.TrimSuffix(piece, []byte{0}))
 	}
 	if end != nil && end != io.EOF {
 		return end
 	}
-	if err := decodeAnswers(text.Bytes(), into); err != nil {
+	if err := decodeAnswers(in.text.Bytes(), &in.answers); err != nil {
 		return fmt.Errorf("malformed message from the gateway: %w", err)
 	}
 	if end == io.EOF {
 		return nil
 	}
-	for i, a := range *into {
+	for i, a := range in.answers {
 		if a.Attached > maxAnswerBytes {
 			return fmt.Errorf("malformed message from the gateway: %d attached bytes", a.Attached)
 		}
-		(*into)[i].attached = make([]byte, a.Attached)
-		if _, err := io.ReadFull(message, (*into)[i].attached); err != nil {
+		in.answers[i].attached = make([]byte, a.Attached)
+		if _, err := io.ReadFull(message, in.answers[i].attached); err != nil {
 			return err
 		}
 	}

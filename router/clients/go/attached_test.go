@@ -2,7 +2,6 @@ package wardlock
 
 import (
 	"bufio"
-	"bytes"
 	"strings"
 	"testing"
 )
@@ -10,17 +9,17 @@ import (
 func TestEachAnswerGetsItsOwnAttachedBytes(t *testing.T) {
 	padding := strings.Repeat(" ", 100)
 	message := `[{"id":1,"attached":2},` + padding + `{"id":2},{"id":3,"attached":3}]` + "\x00a\x00bcd"
-	var answers []answer
-	if err := readAnswers(bufio.NewReaderSize(strings.NewReader(message), 16), new(bytes.Buffer), &answers); err != nil {
+	var in inbox
+	if err := in.read(bufio.NewReaderSize(strings.NewReader(message), 16)); err != nil {
 		t.Fatal(err)
 	}
 	for i, want := range []string{"a\x00", "", "bcd"} {
-		if got := string(answers[i].attached); got != want {
+		if got := string(in.answers[i].attached); got != want {
 			t.Errorf("answer %d has %q, want %q", i, got, want)
 		}
 	}
 	cut := bufio.NewReader(strings.NewReader(message[:len(message)-1]))
-	if readAnswers(cut, new(bytes.Buffer), new([]answer)) == nil {
+	if new(inbox).read(cut) == nil {
 		t.Error("a message that lacks a byte was accepted")
 	}
 }

@@ -162,6 +162,12 @@ var mayWait = regexp.MustCompile(`^(/api/v1)?/(watch|leader/election/|locks.*[/:
 // and may have a query. The body, unless it is nil, is encoded as JSON, and the response is decoded into result,
 // unless that is nil. A call that gets several answers fails with [ErrInvalid].
 func (c *Client) Call(ctx context.Context, method, path string, body, result any) error {
+	if body != nil {
+		body = callerValue{body}
+	}
+	if result != nil {
+		result = &callerValue{result}
+	}
 	r := newRequest(method, path, body)
 	if mayWait.MatchString(path) {
 		r.class = classWait
@@ -178,7 +184,7 @@ func newRequest(method, path string, body any) *request {
 }
 
 func (c *Client) get(ctx context.Context, path string, result any) error {
-	return c.Call(ctx, http.MethodGet, path, nil, result)
+	return c.link.do(ctx, c.ctx, newRequest(http.MethodGet, path, nil), result)
 }
 
 // callWithValues makes a call with these values attached, whose answer has its values attached, too.

@@ -2,35 +2,10 @@ package wardlock
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 )
-
-func TestReadyCallsShareAMessageUpToItsLimits(t *testing.T) {
-	for _, test := range []struct {
-		calls, bytes int
-		want         []int
-	}{{64, 100, []int{64}}, {2001, 10, []int{1000, 1000, 1}}, {3, 2 << 20, []int{2, 1}}, {2, maxCallBytes, []int{1, 1}}} {
-		object := []byte(`{"a":"` + strings.Repeat("x", test.bytes-8) + `"}`)
-		var got []int
-		for rest := slices.Repeat([]item{{id: 1 << 63, object: object}}, test.calls); len(rest) > 0; {
-			var message []byte
-			var calls []struct{ ID uint64 }
-			message, rest = pack(rest)
-			if err := json.Unmarshal(message, &calls); err != nil || len(message) > maxMessageBytes {
-				t.Fatalf("a message of %d bytes: %v", len(message), err)
-			}
-			got = append(got, len(calls))
-		}
-		if !slices.Equal(got, test.want) {
-			t.Errorf("%d calls of %d bytes are packed as %v", test.calls, test.bytes, got)
-		}
-	}
-}
 
 // No timer runs here, as none has fired yet in a process that was just resumed.
 func TestEveryQuestionReadsTheClock(t *testing.T) {

@@ -18,8 +18,11 @@ type listPage[T any] struct {
 	Token     string `json:"token"`
 }
 
-func (p *listPage[T]) reserve(body []byte) {
-	p.Instances = make([]T, 0, min(bytes.Count(body, []byte(`"instanceId"`)), pageItems))
+func (p *listPage[T]) decode(body []byte) error {
+	if bytes.Contains(body, []byte(`"instances":[`)) {
+		p.Instances = roomForObjects[T](body, pageItems)
+	}
+	return unmarshal(body, p)
 }
 
 // list reads all pages of a list of locks, services or instances. It also returns the watch token of the first page,

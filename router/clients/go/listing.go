@@ -89,13 +89,8 @@ func (r *Registration) wasRemoved(term *guard) (bool, error) {
 	}
 }
 
-type servicePage struct {
-	Events []eventDocument `json:"events"`
-	Next   string          `json:"next"`
-}
-
 // serviceEvents reads the events of a service after a token. Without a token it returns only the present one.
-func (c *Client) serviceEvents(ctx, owner context.Context, service, since string) (page servicePage, err error) {
+func (c *Client) serviceEvents(ctx, owner context.Context, service, since string) (page eventPage, err error) {
 	query := url.Values{"service": {service}, "wait": {"0"}, "limit": {"1000"}}
 	if since != "" {
 		query.Set("since", since)

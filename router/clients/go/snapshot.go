@@ -35,7 +35,10 @@ func (c *Client) Snapshot(ctx context.Context, prefix string) (Snapshot, error) 
 // Paths returns the sorted paths that have a value and begin with the prefix. Like a [Snapshot], they are of one state.
 func (c *Client) Paths(ctx context.Context, prefix string) ([]string, error) {
 	state, err := c.snapshot(ctx, url.Values{"prefix": {prefix}, "values": {"false"}})
-	return state.paths, err
+	if len(state.paths) == 1 && len(state.paths[0]) > 0 {
+		return state.paths[0], err
+	}
+	return slices.Concat(state.paths...), err
 }
 
 func (c *Client) snapshot(ctx context.Context, query url.Values) (state, error) {
@@ -51,8 +54,8 @@ func (c *Client) snapshotFeed(owner context.Context, query url.Values) *feed {
 
 // A state is a snapshot or one of its updates.
 type state struct {
-	paths      []string
-	values     []Value // one for each path, unless only the paths were read; they share their answers' memory
+	paths      [][]string // those of each part
+	values     []Value    // one for each path, unless only the paths were read; they share their answers' memory
 	deleted    []string
 	token      string
 	replaces   bool
@@ -72,9 +75,14 @@ type part struct {
 	CompleteAfterMs *int64   `json:"completeAfterMs"`
 }
 
-func (p *part) reserve(body []byte) {
-	paths, _, _ := bytes.Cut(body, []byte(`"]`))
-	p.Paths = make([]string, 0, bytes.Count(paths, []byte(`","`))+1)
+// decode leaves the strings in the body, because copying each one takes as long as all the rest.
+func (p *part) decode(body []byte) error {
+	paths, _, _ := bytes.Cut(body, []byte("]"))
+	count := bytes.Count(paths, []byte(`"`)) / 2
+	if p.Paths = make([]string, 0, count); len(p.attached) > 0 {
+		p.Versions, p.Sizes, p.ContentTypes = make([]uint64, 0, count), make([]int, 0, count), make([]string, 0, count)
+	}
+	return unmarshalShared(body, p)
 }
 
 // readState collects the parts up to the next token.
@@ -97,7 +105,7 @@ func readState(ctx context.Context, f *feed) (state, error) {
 			f.rewind()
 			return state{}, err
 		}
-		s.paths, s.deleted = append(s.paths, p.Paths...), append(s.deleted, p.Deleted...)
+		s.paths, s.deleted = append(s.paths, p.Paths), append(s.deleted, p.Deleted...)
 		s.token, s.replaces, s.completeAt = p.Token, p.Replace, f.completeAt(p.CompleteAfterMs)
 	}
 	f.keep(s.token)

@@ -114,7 +114,11 @@ func (st *stream) take() (answer, bool) {
 	}
 	a := st.backlog[0]
 	st.backlog[0] = answer{}
-	st.backlog, st.bytes = st.backlog[1:], st.bytes-a.size()
+	if st.bytes -= a.size(); len(st.backlog) > 1 {
+		st.backlog = st.backlog[1:]
+	} else {
+		st.backlog = st.backlog[:0] // the next answer takes the same place
+	}
 	return a, true
 }
 

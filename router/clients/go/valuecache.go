@@ -3,6 +3,7 @@ package wardlock
 import (
 	"context"
 	"net/url"
+	"strings"
 )
 
 // CacheValues returns a cache of the configuration values under a prefix, by path. It shows all changes of a
@@ -21,12 +22,18 @@ type valueSource struct{ feed *feed }
 func (s valueSource) next(ctx context.Context, _ entries[Value]) (update[Value], error) {
 	state, err := readState(ctx, s.feed)
 	changed := make(entries[Value], len(state.values))
-	for _, value := range state.values {
-		// A load keeps at most its own size in memory. Updates are copied, because each could keep an answer alive.
-		if !state.replaces {
-			value = value.clone()
+	if state.replaces {
+		// A load keeps at most its own size in memory.
+		loaded := make([]entry[Value], len(state.values))
+		for i, value := range state.values {
+			loaded[i].value, changed[value.Path] = value, &loaded[i]
 		}
-		changed[value.Path] = &entry[Value]{value: value}
+	} else {
+		// Updates are copied, because each could keep an answer alive.
+		for _, value := range state.values {
+			value.Path, value.ContentType = strings.Clone(value.Path), strings.Clone(value.ContentType)
+			changed[value.Path] = &entry[Value]{value: value.clone()}
+		}
 	}
 	return update[Value]{changed: changed, removed: state.deleted, replaces: state.replaces, completeAt: state.completeAt}, err
 }

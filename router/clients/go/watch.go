@@ -165,12 +165,7 @@ func (w *Watcher) skipToNow(ctx context.Context) error {
 
 // readPage waits for the next page of a watch, and keeps its token.
 func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Time, err error) {
-	var page struct {
-		attachment      `json:"-"`
-		Events          []eventDocument `json:"events"`
-		Next            string          `json:"next"`
-		CompleteAfterMs *int64          `json:"completeAfterMs"`
-	}
+	var page eventPage
 	if _, err := f.next(ctx, &page); err != nil {
 		return nil, time.Time{}, err
 	}
@@ -183,6 +178,21 @@ func readPage(ctx context.Context, f *feed) (events []Event, completeAt time.Tim
 	}
 	f.keep(page.Next)
 	return events, f.completeAt(page.CompleteAfterMs), nil
+}
+
+// pageEvents is the maximum number of events in a page of an open watch.
+const pageEvents = 256
+
+type eventPage struct {
+	attachment      `json:"-"`
+	Events          []eventDocument `json:"events"`
+	Next            string          `json:"next"`
+	CompleteAfterMs *int64          `json:"completeAfterMs"`
+}
+
+func (p *eventPage) decode(body []byte) error {
+	p.Events = roomForObjects[eventDocument](body, pageEvents)
+	return unmarshal(body, p)
 }
 
 // An eventDocument has the fields of all kinds of events.
