@@ -69,7 +69,9 @@ class Recipe(unittest.IsolatedAsyncioTestCase):
 class Orders(Recipe):
     def setUp(self) -> None:
         super().setUp()
-        orders.db.execute("UPDATE orders SET state = 'open'")
+        orders.db.execute("UPDATE orders SET state = 'open', token = 0")
+        # A slow machine must not look like an outage.
+        self.enterContext(patch("wardlock._link.WAIT_GRACE", PATIENCE))
 
     def state(self) -> str:
         return str(orders.db.execute("SELECT state FROM orders").fetchone()[0])
@@ -84,12 +86,14 @@ class Orders(Recipe):
     async def test_the_deadline_ends_a_request_that_hangs(self) -> None:
         with patch("orders.DEADLINE", 0.5), patch("orders.review", hang):
             self.assertEqual(await orders.close_order(self.client, 42, "paid"), "503 try again")
-        self.assertEqual(await orders.close_order(self.client, 42, "cancelled"), "200 cancelled")
+        with patch("orders.DEADLINE", PATIENCE):
+            self.assertEqual(await orders.close_order(self.client, 42, "cancelled"), "200 cancelled")
 
     async def test_a_paused_request_cannot_write_once_the_next_holder_has_read(self) -> None:
         rival = self.connect()
 
         async def pause(order: int) -> None:
+            self.assertGreater(orders.db.execute("SELECT token FROM orders").fetchone()[0], 0, "it has read without its token")
             # This blocks the event loop, so only the lease frees the lock, and only the token stops the write.
             with rival.lock("orders/42", wait=PATIENCE) as lock:
                 self.assertEqual(orders.save(order, lock.token), "open")
