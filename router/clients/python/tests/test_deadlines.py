@@ -2,8 +2,11 @@
 
 import asyncio
 import contextlib
-import threading
+import gc
+import inspect
+import math
 import time
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -14,6 +17,7 @@ from support import PATIENCE, Relay, eventually
 
 import wardlock
 from wardlock import Client
+from wardlock._timeout import time_left
 
 UNAVAILABLE = {"status": 503, "body": {"code": "unavailable"}}
 
@@ -33,6 +37,20 @@ def narrow_window(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let one acquire at a time be unanswered."""
     monkeypatch.setattr("wardlock._link.MAX_ACQUIRE_BYTES", 1)
     monkeypatch.setattr("wardlock._window.WAIT_STAY", PATIENCE)
+
+
+@pytest.fixture
+def narrow_gates(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let one acquire and one plain call at a time be in progress, however long they take."""
+    monkeypatch.setattr("wardlock._link.MAX_ACQUIRES", 1)
+    monkeypatch.setattr("wardlock._link.MAX_PLAIN_CALLS", 1)
+    for constant in "WAIT_STAY", "STANDSTILL", "MEMORY":
+        monkeypatch.setattr(f"wardlock._gate.{constant}", PATIENCE)
+
+
+async def hold(client: Client, name: str) -> None:
+    async with client.lock(name):
+        pass
 
 
 def acquires(relay: Relay) -> list[Any]:
@@ -143,70 +161,114 @@ def test_a_call_without_a_chance_is_refused_unsent(relay: Relay, relayed: Client
         relayed.close()
 
 
-@pytest.mark.usefixtures("narrow_window")
-def test_the_newest_call_goes_first_once_callers_give_up(
-    relay: Relay, relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.usefixtures("narrow_gates")
+def test_the_newest_call_goes_first_once_callers_give_up(relay: Relay, relayed: Client, name: str) -> None:
     async def main() -> None:
-        first, impatient, old, new = (
-            asyncio.create_task(relayed.lock(f"{name}/{label}").acquire.aio()) for label in "abcd"
-        )
+        first, impatient = (asyncio.create_task(hold(relayed, f"{name}/{label}")) for label in "ab")
+        await asyncio.to_thread(eventually, lambda: acquires(relay))
+        await asyncio.sleep(0.5)
+        others = asyncio.gather(*(hold(relayed, f"{name}/{label}") for label in "cd"))
         await asyncio.sleep(0)
-        await relayed.holders.aio(name)
-        await asyncio.sleep(0.05)
         impatient.cancel()
         first.cancel()
-        for lock in await asyncio.gather(old, new):
-            await lock.release.aio()
+        await others
 
-    monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
     relay.edit = lambda call, answer: None if "%2Fa/" in call["path"] and "cancel" not in call["body"] else answer
     asyncio.run(main())
     assert [call["path"].split("/")[2][-1] for call in acquires(relay) if "cancel" not in call["body"]] == [*"adc"]
+    eventually(lambda: reported(relay) == 1)
 
 
-@pytest.mark.usefixtures("narrow_window")
-def test_tasks_are_refused_at_once_while_others_give_up_in_the_queue(
-    relay: Relay, relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.usefixtures("narrow_gates")
+@pytest.mark.parametrize("form", ["block", "acquire", "wait_for", "wait", "thread", "get"])
+def test_a_call_that_the_queue_would_make_late_is_refused_at_once(
+    relay: Relay, relayed: Client, name: str, form: str
 ) -> None:
-    async def main() -> None:
-        tasks = [asyncio.create_task(relayed.lock(f"{name}/{index}").acquire.aio()) for index in range(3)]
-        await asyncio.to_thread(eventually, lambda: len(relayed._link.acquires._queue) == 2)
-        await asyncio.sleep(0.05)
-        tasks[1].cancel()
-        await asyncio.to_thread(eventually, lambda: relayed._link.acquires.shed(int))
-        with pytest.raises(wardlock.Unavailable, match="overloaded"):
-            async with relayed.lock(name, wait=0.03):
-                pass
-        await asyncio.to_thread(eventually, lambda: reported(relay) >= 1)
-        assert not tasks[2].done()
+    async def ask() -> None:
+        match form:
+            case "block":
+                async with asyncio.timeout(1), asyncio.timeout(None):
+                    await hold(relayed, name)
+            case "acquire":
+                async with asyncio.timeout(1):
+                    await relayed.lock(name).acquire.aio()
+            case "wait_for":
+                await asyncio.wait_for(hold(relayed, name), 1)
+            case "wait":
+                await relayed.lock(name, wait=1).acquire.aio()
+            case "thread":
+                await asyncio.to_thread(relayed.lock(name, wait=1).acquire)
+            case "get":
+                await asyncio.wait_for(relayed.get.aio(name), 1)
 
-    monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
+    async def main() -> None:
+        calls = [relayed.get.aio(name) if form == "get" else hold(relayed, f"{name}/{index}") for index in range(3)]
+        tasks = [asyncio.create_task(call) for call in calls[:2]]
+        await asyncio.sleep(0.3)
+        with pytest.raises(wardlock.Unavailable, match="overloaded"):
+            await ask()
+        tasks.append(asyncio.create_task(calls[2]))
+        await asyncio.to_thread(eventually, lambda: relay.items and reported(relay) == (form != "get"))
+        assert len([item for item in relay.items if "path" in item]) == 1
+        assert not any(task.done() for task in tasks)
+        await relayed.close.aio()
+        assert {type(error) for error in await asyncio.gather(*tasks, return_exceptions=True)} == {wardlock.Closed}
+
     relay.passes = lambda call: call["method"] == "DELETE"
     asyncio.run(main())
 
 
-def test_cancellations_on_the_way_to_the_io_thread_count_as_overload(
-    relay: Relay, relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def work(wait: float) -> None:
-        async with relayed.lock(name, wait=wait):
-            pass
+def test_only_a_timeout_around_the_call_counts_as_its_deadline() -> None:
+    async def look() -> float:
+        return time_left(inspect.currentframe())
 
     async def main() -> None:
-        tasks = asyncio.gather(*(work(PATIENCE) for _ in range(100)), return_exceptions=True)
-        await asyncio.sleep(0)
-        await asyncio.sleep(0.05)
-        tasks.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await tasks
-        with pytest.raises(wardlock.Unavailable, match="overloaded"):
-            await work(0.03)
+        async with asyncio.timeout(PATIENCE) as ended:
+            assert 0 < await look() <= PATIENCE
+            assert await asyncio.create_task(look(), eager_start=True) == math.inf
+        assert ended.when()
+        assert await look() == math.inf
 
-    monkeypatch.setattr("wardlock._window.HURRY", PATIENCE)
-    resume = threading.Event()
-    relayed._runner.post(lambda: resume.wait(PATIENCE))
     asyncio.run(main())
-    resume.set()
-    relayed.holders(name)
-    assert not acquires(relay)
+
+
+@pytest.mark.usefixtures("narrow_gates")
+def test_a_busy_event_loop_gets_no_further_grants(relay: Relay, relayed: Client, name: str) -> None:
+    async def main() -> None:
+        tasks = asyncio.gather(*(hold(relayed, f"{name}/{index}") for index in range(3)))
+        await asyncio.sleep(0)
+        eventually(lambda: relayed.holders(f"{name}/0"))
+        relayed.holders(name)
+        assert len(acquires(relay)) == 1
+        await tasks
+
+    asyncio.run(main())
+
+
+def test_waiters_hold_up_no_other_name(
+    client: Client, rival: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        waiters = [asyncio.create_task(hold(client, name)) for _ in range(1000)]
+        await asyncio.sleep(0)
+        await asyncio.wait_for(hold(client, f"{name}/free"), PATIENCE)
+        assert not any(waiter.done() for waiter in waiters)
+
+    for constant in "WAIT_STAY", "STANDSTILL":
+        monkeypatch.setattr(f"wardlock._gate.{constant}", 2 * PATIENCE)
+    monkeypatch.setattr("wardlock._gate.MIN_PLACES", 64)
+    with rival.lock(name):
+        asyncio.run(main())
+
+
+def test_a_released_guard_needs_no_garbage_collection(client: Client, name: str) -> None:
+    async def main() -> weakref.ref[wardlock.Lock]:
+        async with client.lock(name) as lock:
+            return weakref.ref(lock)
+
+    gc.disable()
+    try:
+        reference = asyncio.run(main())
+        eventually(lambda: reference() is None)
+    finally:
+        gc.enable()

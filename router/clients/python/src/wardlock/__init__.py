@@ -40,9 +40,9 @@ from ._errors import (
 )
 from ._grants import Leadership, Lock, LockSet
 from ._guard import Guard
+from ._operation import Operation
 from ._registration import Registration
 from ._report import ClientEvent
-from ._runner import Operation
 from ._snapshot import Snapshot
 from ._types import Event, Health, Holder, Instance, Kind, Leader, Mode
 from ._values import Entry

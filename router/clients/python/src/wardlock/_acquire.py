@@ -4,7 +4,7 @@ import asyncio
 import math
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextvars import copy_context
+from functools import partial
 from typing import Any, Literal, cast, overload
 
 from ._call import FAILOVER_TIMEOUT, Call, segment
@@ -12,16 +12,17 @@ from ._clock import Duration, now, seconds
 from ._decorators import Decorator
 from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable, malformed
 from ._functions import Run
+from ._gate import Ticket
 from ._grants import MAX_WAIT, Leadership, Lock, LockSet, lease_end, needs_cancel
 from ._guard import Guard, Names, Root, describe
-from ._holds import Use, Uses
+from ._holds import EXCLUSIVE, Use, Uses
 from ._job import job_path
-from ._link import Link
+from ._operation import acquiring
 from ._pool import STALL, Claim, Pool
 from ._reads import instance_path
 from ._registration import Registration
 from ._report import ClientEvent, log
-from ._runner import Runner, acquiring
+from ._runner import Runner
 from ._scope import Scope, entering, lifetime, mark_releases, scoped
 from ._session import LiveSession
 from ._types import Health, Mode
@@ -52,13 +53,16 @@ class Request[G: Guard]:
     ) -> None:
         self._label, self._terms, self._priority = label, terms, priority or 0
         self._locker, self._names, self._attempt = locker, frozenset(names or ["an empty set"]), attempt
-        self._uses = dict.fromkeys(self._names, Use()) if uses is None else uses
-        self._wait = seconds("wait", wait)
+        self._uses = dict.fromkeys(self._names, EXCLUSIVE) if uses is None else uses
+        self._wait = math.inf if wait is None else seconds("wait", wait)
         self._entered: list[tuple[object, G]] = []
 
     @property
     def _runner(self) -> Runner:
         return self._locker._runner
+
+    def _ticket(self, operation: str) -> Ticket:
+        return self._locker._pool.link.acquire_ticket(self._label, 0 if operation == "try_acquire" else self._wait)
 
     @acquiring
     async def acquire(self) -> G:
@@ -98,9 +102,10 @@ class Request[G: Guard]:
         return Decorator(lambda *_, **__: self)(function)
 
     def __enter__(self) -> G:
-        alive = lifetime(scope := entering(self))
         pool = self._locker._pool
-        guard = pool.link.runner.call(lambda: self._acquire(self._wait, alive, pool))
+        ticket = pool.link.acquire_ticket(self._label, self._wait)
+        alive = lifetime(scope := entering(self))
+        guard = pool.link.runner.call(lambda: self._acquire(self._wait, alive, pool), ticket=ticket)
         guard._block_owner = current_owner()
         return self._enter(scope, threading.get_ident(), guard)
 
@@ -111,16 +116,10 @@ class Request[G: Guard]:
         Guard.__exit__(self._leave(_scope, threading.get_ident()), kind, error, traceback)
 
     async def __aenter__(self) -> G:
+        pool = self._locker._pool
+        ticket = pool.link.acquire_ticket(self._label, self._wait)
         alive = lifetime(scope := entering(self))
-        pool, wait = self._locker._pool, self._wait
-        if patience := pool.link.acquires.shed(pool.link.runner.backlog):
-            wait -= await self._stay_away(pool.link, patience)
-        start = now()
-        try:
-            guard = await pool.link.runner.call_async(lambda: self._acquire(wait, alive, pool))
-        except asyncio.CancelledError:
-            pool.link.acquires.gave_up(now() - start, pool.link.runner.backlog())
-            raise
+        guard = await pool.link.runner.call_async(lambda: self._acquire(self._wait, alive, pool), ticket=ticket)
         return await self._enter(scope, asyncio.current_task(), guard).__aenter__()
 
     @scoped
@@ -128,24 +127,6 @@ class Request[G: Guard]:
         self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
     ) -> None:
         await Guard.__aexit__(self._leave(_scope, asyncio.current_task()), kind, error, traceback)
-
-    async def _stay_away(self, link: Link, patience: float) -> float:
-        """Keep a task from an overloaded I/O thread, where a call in vain costs as much as one that succeeds.
-
-        A request with a short wait fails. Any other pauses until a timeout such as the other tasks have would be over.
-        Return that pause.
-        """
-        start = now()
-        try:
-            if self._wait <= patience:
-                raise overloaded(self._label)
-            await asyncio.sleep(patience)
-        except BaseException:
-            link.count_failure()
-            if link.runner.hook:
-                link.runner.emit(ClientEvent("waited", self._label, duration=now() - start), copy_context())
-            raise
-        return patience
 
     def _enter(self, scope: Scope | None, caller: object, guard: G) -> G:
         if scope:
@@ -164,13 +145,13 @@ class Request[G: Guard]:
         return entry[1]
 
     async def _acquire(self, wait: float, in_scope: Callable[[], object] | None = None, pool: Pool | None = None) -> G:
-        pool, start, guard = pool or self._locker._pool, now(), None
-        runner = pool.link.runner
+        pool, by, guard = pool or self._locker._pool, caller.get(), None
+        runner, start = pool.link.runner, now() - (by.ticket.delay if by.ticket else 0)
         runner.check()
         try:
             if wait:
                 runner.holds.check(self._uses, pool.explicit and pool)
-            guard, by = await self._obtain(pool, wait, start), caller.get()
+            guard = await self._obtain(pool, wait, start)
             guard._owner, guard._uses = Caller(by.thread, by.task, (), by.context), self._uses
             guard._locker, guard._label, guard._in_scope = self._locker, self._label, in_scope
             runner.holds.add(guard)
@@ -180,7 +161,7 @@ class Request[G: Guard]:
         finally:
             if runner.hook:
                 waited = ClientEvent("waited", self._label, duration=now() - start, acquired=guard is not None)
-                runner.emit(waited, caller.get().context)
+                runner.emit(waited, by.context)
 
     async def _obtain(self, pool: Pool, wait: float, start: float) -> G:
         limit = pool.link.time_limit(wait)
@@ -247,10 +228,9 @@ async def _ask[G: Guard](
     session: LiveSession, claim: Claim, path: str, body: Json, make_guard: Callable[[Json], G]
 ) -> G:
     """Send an acquire or a campaign. If it fails, it leaves neither a grant nor a place in the queue behind."""
-    given = {name: value for name, value in body.items() if value is not None}
     wait, limit = round(min(claim.wait(), MAX_WAIT), 3), min(claim.deadline - now(), 2 * MAX_WAIT)
-    call = claim.call = session.numbered(path, {**given, "sessionId": session.id, "wait": wait}, limit, wait)
-    call.wait, call.asked_at = wait, caller.get().since
+    call = claim.call = session.numbered(path, {**body, "sessionId": session.id, "wait": wait}, limit, wait)
+    call.wait = wait
     if not wait:
         call.patience = FAILOVER_TIMEOUT
     try:
@@ -258,10 +238,12 @@ async def _ask[G: Guard](
         if answer.get("isLeader") is False:
             code = "wait-timeout" if wait else "held"
             raise NotAcquired(f"{call}: the leader is {answer['leaderId']!r} ({code})", code, {**answer, "status": 409})
+        if answer.get("waitedMs") and (ticket := caller.get().ticket):
+            ticket.has_waited = True
         guard = make_guard(answer)
-        guard._lock_delay = given.get("lockDelay", 0)
-        if "timeout" in given:
-            guard._set_lease_end(lease_end(call, answer, given["timeout"]))
+        guard._lock_delay = body.get("lockDelay", 0)
+        if "timeout" in body:
+            guard._set_lease_end(lease_end(call, answer, body["timeout"]))
     except BaseException as error:
         if needs_cancel(call, error):
             session.pool.mark_leaving(claim.names)
@@ -275,6 +257,10 @@ async def _ask[G: Guard](
     session.forget(call)
     session.guards.add(guard)
     return guard
+
+
+def _ask_for_lock(path: str, name: str, body: Json, session: LiveSession, claim: Claim) -> Awaitable[Lock]:
+    return _ask(session, claim, path, body, lambda grant: Lock(session, claim.names, name, grant, body.get("timeout")))
 
 
 async def _withdraw(session: LiveSession, names: Names, call: Call) -> None:
@@ -294,14 +280,19 @@ def _mode(mode: str, permits: int | None) -> Json:
 
 
 def _terms(lease: Duration | None, priority: int, lock_delay: Duration, metadata: Mapping[str, str] | None) -> Json:
-    if priority and not isinstance(priority, int):
-        raise TypeError(f"priority must be an integer, not {priority!r}")
-    return {
-        "timeout": None if (lease := seconds("lease", lease)) == math.inf else lease,
-        "priority": priority or None,
-        "lockDelay": seconds("lock_delay", lock_delay) or None,
-        "metadata": dict(metadata) if metadata else None,
-    }
+    """Return the fields that differ from their defaults."""
+    terms: Json = {}
+    if lease is not None and (lease := seconds("lease", lease)) < math.inf:
+        terms["timeout"] = lease
+    if priority:
+        if not isinstance(priority, int):
+            raise TypeError(f"priority must be an integer, not {priority!r}")
+        terms["priority"] = priority
+    if lock_delay != 0 and (lock_delay := seconds("lock_delay", lock_delay)):
+        terms["lockDelay"] = lock_delay
+    if metadata:
+        terms["metadata"] = dict(metadata)
+    return terms
 
 
 class Locker:
@@ -378,39 +369,36 @@ class Locker:
                 other as if two processes held them. To lock a name below one that you hold in an intent mode, take
                 both in one `Session`.
         """
-        body = {**_mode(mode, permits), **_terms(lease, priority, lock_delay, metadata), "hierarchy": hierarchy or None}
-
-        def request(name: str) -> Request[Lock]:
-            path = f"/locks/{segment(name)}/acquire"
-
-            def attempt(session: LiveSession, claim: Claim) -> Awaitable[Lock]:
-                return _ask(
-                    session, claim, path, body, lambda grant: Lock(session, claim.names, name, grant, body["timeout"])
-                )
-
-            names = [f"the lock {name!r}"]
-            if hierarchy or "intent" in mode:
-                root = Root(f"the hierarchy {name[: name.find('}') + 1]!r}")
-                names += [] if self._pool.explicit else [root]
-                uses: Uses = {root: Use(mode, name)}
-            else:
-                uses = {names[0]: Use(permits or mode)}
-            return Request(self, names, wait, attempt, name, (mode, permits, priority, hierarchy), uses, priority)
-
+        body = _terms(lease, priority, lock_delay, metadata)
+        if mode != "exclusive" or permits is not None:
+            body |= _mode(mode, permits)
+        if hierarchy:
+            body["hierarchy"] = hierarchy
         if isinstance(name, str) or not callable(name):
-            return request(name)
-        return Decorator(lambda *args, **kwargs: request(name(*args, **kwargs)))
+            return self._request_lock(name, wait, body)
+        return self._lock_by_arguments(name, wait, body)
+
+    def _lock_by_arguments(self, name: Callable[..., str], wait: Duration | None, body: Json) -> Decorator:
+        return Decorator(lambda *args, **kwargs: self._request_lock(name(*args, **kwargs), wait, body))
+
+    def _request_lock(self, name: str, wait: Duration | None, body: Json) -> Request[Lock]:
+        attempt = partial(_ask_for_lock, f"/locks/{segment(name)}/acquire", name, body)
+        mode, permits, priority = body.get("mode", "exclusive"), body.get("permits"), body.get("priority", 0)
+        names, hierarchy = [f"the lock {name!r}"], "hierarchy" in body
+        if hierarchy or "intent" in mode:
+            root = Root(f"the hierarchy {name[: name.find('}') + 1]!r}")
+            names += [] if self._pool.explicit else [root]
+            uses: Uses = {root: Use(mode, name)}
+        else:
+            uses = {names[0]: EXCLUSIVE if mode == "exclusive" else Use(permits or mode)}
+        return Request(self, names, wait, attempt, name, (mode, permits, priority, hierarchy), uses, priority)
 
     def _claim_job(self, name: str, at_least: float, at_most: float | None) -> Request[Lock]:
         """Request a scheduled job together with its lock."""
-        body = {"atLeast": at_least, "timeout": None if at_most == math.inf else at_most}
-        path = f"{job_path(name)}/acquire"
-
-        def attempt(session: LiveSession, claim: Claim) -> Awaitable[Lock]:
-            return _ask(
-                session, claim, path, body, lambda grant: Lock(session, claim.names, name, grant, body["timeout"])
-            )
-
+        body = {"atLeast": at_least}
+        if at_most is not None and at_most < math.inf:
+            body["timeout"] = at_most
+        attempt = partial(_ask_for_lock, f"{job_path(name)}/acquire", name, body)
         return Request(self, [f"the lock {name!r}"], 0, attempt, name, body)
 
     def lock_all(

@@ -31,19 +31,25 @@ class Block:
     def __init__(self, guard: Guard) -> None:
         task, mailbox = asyncio.current_task(), LoopMailbox.current()
         assert task is not None
-        self._guard, self._task, self._loop = guard, task, mailbox.loop
+        self._guard, self._task, self._mailbox = guard, task, mailbox
         self._inside, self._interrupted = True, False
         self._cancelling = task.cancelling()
         guard._block_owner = owner = current_owner()
         self._generator = owner.generator = _enclosing_generator(sys._getframe(1))
-        guard._listeners.append(lambda: None if guard._released else mailbox.post(self._interrupt))
+        guard._listeners.append(self._on_change)
         if guard.lost:
             mailbox.post(self._interrupt)
 
     def leave(self) -> bool:
         """Return whether the task was cancelled for the loss, and for no other reason."""
-        self._inside = False
+        if self._inside:
+            self._inside = False
+            self._guard._listeners.remove(self._on_change)  # A reference cycle would keep both until a collection.
         return self._interrupted and self._task.uncancel() <= self._cancelling
+
+    def _on_change(self) -> None:
+        if not self._guard._released:
+            self._mailbox.post(self._interrupt)
 
     def _interrupt(self) -> None:
         if not self._inside or self._interrupted or not self._guard.lost or self._guard._released:
@@ -52,7 +58,7 @@ class Block:
             if (generator := self._generator()) is None:
                 return
             if (task := _task_inside(generator)) is None:
-                self._loop.call_later(GENERATOR_POLL, self._interrupt)
+                self._mailbox.loop.call_later(GENERATOR_POLL, self._interrupt)
                 return
             self._task, self._cancelling = task, task.cancelling()
         self._interrupted = self._task.cancel()

@@ -8,7 +8,8 @@ from typing import Any, Protocol, Self
 from ._clock import Duration, now, seconds
 from ._errors import Closed
 from ._link import Link
-from ._runner import Closing, Resource, operation
+from ._operation import Closing, operation
+from ._runner import Resource
 from ._table import Table
 
 

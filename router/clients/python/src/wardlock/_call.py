@@ -42,13 +42,24 @@ def segment(name: str) -> str:
         raise ValueError("a name must not be empty")
     if name == "election":
         return "%65lection"
-    return name.translate(_ESCAPES) if name.isascii() else quote(name, safe="")
+    return _escape(name)
 
 
 def query(path: str, **parameters: Any) -> str:
     """Append the parameters that are not `None`. A list repeats its parameter."""
-    given = {name: value for name, value in parameters.items() if value is not None}
-    return f"{path}?{urlencode(given, doseq=True, quote_via=quote)}"
+    pairs = []
+    for name, value in parameters.items():
+        if isinstance(value, str):
+            pairs.append(f"{name}={_escape(value)}")
+        elif isinstance(value, int):
+            pairs.append(f"{name}={value}")
+        elif value is not None:
+            pairs.append(urlencode({name: value}, doseq=True, quote_via=quote))
+    return f"{path}?{'&'.join(filter(None, pairs))}"
+
+
+def _escape(text: str) -> str:
+    return text.translate(_ESCAPES) if text.isascii() else quote(text, safe="")
 
 
 class Receiver(Protocol):
@@ -104,8 +115,6 @@ class Call:
     encoded: Encoded = field(init=False)
     weight: int = 0
     """The bytes that a gateway counts for it."""
-    asked_at: float = math.inf
-    """The time of the application's call, if it is known. A busy process can start much later."""
     created: float = math.inf
     deadline: float = math.inf
     give_up: float = math.inf

@@ -18,11 +18,13 @@ from ._core import Core
 from ._errors import Error, Json
 from ._follower import EventFollower
 from ._functions import Lead, Once
+from ._gate import Ticket
 from ._job import job_path
 from ._link import Link
+from ._operation import Closing, gated, operation
 from ._pool import Pool
 from ._report import Hook
-from ._runner import Closing, Runner, operation
+from ._runner import Runner
 from ._session import await_stops
 from ._settings import Settings, StrPath, in_order_by_environment, parse_gateways, variable
 from ._snapshot import Snapshot, ValueFollower, read_paths, read_snapshot
@@ -111,6 +113,9 @@ class Client(Locker, Closing):
     def _link(self) -> Link:
         return self._core.link
 
+    def _ticket(self, operation: str) -> Ticket:
+        return self._core.link.plain_ticket(operation)
+
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         # Another finalizer of the same garbage may still use the client, and then gets a new core.
         if not is_finalizing() and (core := getattr(self, "_cores", {}).pop(process(), None)):
@@ -169,7 +174,7 @@ class Client(Locker, Closing):
         """
         return Once(self)
 
-    @operation
+    @gated
     async def reset_job(self, name: str) -> None:
         """Delete the record of a job, so that it is due at once. That needs the right to break `NAME:once`."""
         try:
@@ -178,29 +183,29 @@ class Client(Locker, Closing):
             if error.code != "no-such-job":
                 raise
 
-    @operation
+    @gated
     async def holders(self, name: str) -> tuple[Holder, ...]:
         """Return the holders of a lock. This is for display: only a guard tells you that you hold it."""
         return await _reads.holders(self._link, name)
 
-    @operation
+    @gated
     async def leader(self, name: str) -> Leader | None:
         """Return the leader of an election, or `None` if it has none."""
         leader = await _reads.find(self._link, f"/leader/{segment(name)}", "no-leader")
         return Leader(leader["leaderId"], leader["fencingToken"]) if leader else None
 
-    @operation
+    @gated
     async def instances(self, service: str, *, healthy: bool = False, tag: str | None = None) -> tuple[Instance, ...]:
         """Return the instances of a service: all, or only the healthy ones, or those with a tag."""
         return await _reads.instances(self._link, service, healthy="true" if healthy else None, tag=tag)
 
-    @operation
+    @gated
     async def get(self, path: str) -> Entry | None:
         """Return a configuration value with its version, or `None` if the path has no value."""
         document = await _reads.find(self._link, f"/config/{segment(path)}", "no-such-path", attaches=True)
         return parse_entry(document) if document else None
 
-    @operation
+    @gated
     async def snapshot(self, prefix: str = "") -> Snapshot:
         """Read all values under `prefix` in one step, with the token from which a `watch` gets the later changes.
 
@@ -208,12 +213,12 @@ class Client(Locker, Closing):
         """
         return await read_snapshot(self._link, prefix)
 
-    @operation
+    @gated
     async def paths(self, prefix: str = "") -> list[str]:
         """Return the configuration paths that begin with `prefix`, in one step as `snapshot` does."""
         return await read_paths(self._link, prefix)
 
-    @operation
+    @gated
     async def put(
         self, path: str, value: object, *, expected_version: int | None = None, content_type: str | None = None
     ) -> int:
@@ -232,7 +237,7 @@ class Client(Locker, Closing):
         body = {**encode_put(value, content_type), "expectedVersion": expected_version}
         return int((await self._change("PUT", f"/config/{segment(path)}", body, attaches=True))["version"])
 
-    @operation
+    @gated
     async def delete(self, path: str, *, expected_version: int | None = None) -> bool:
         """Delete a configuration value, and return whether there was one. `expected_version` is as in `put`."""
         try:
@@ -243,7 +248,7 @@ class Client(Locker, Closing):
             return False
         return True
 
-    @operation
+    @gated
     async def transact(
         self, *, compare: Iterable[txn.Comparison] = (), success: Iterable[txn.Op] = (), failure: Iterable[txn.Op] = ()
     ) -> txn.Result:
@@ -304,7 +309,7 @@ class Client(Locker, Closing):
         """
         return await Cache(EventFollower(self._link, _sources.SERVICES, prefix), self)._open()
 
-    @operation
+    @gated
     async def call(
         self, method: Literal["GET", "POST", "PUT", "DELETE"], path: str, body: Mapping[str, Any] | None = None
     ) -> dict[str, Any]:

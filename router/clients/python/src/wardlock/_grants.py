@@ -12,7 +12,7 @@ from ._call import Call, segment
 from ._clock import DRIFT, Duration, now, seconds
 from ._errors import Error, Json, OutcomeUnknown, Unavailable
 from ._guard import Guard, Names
-from ._runner import operation
+from ._operation import operation
 from ._types import Mode
 
 if TYPE_CHECKING:

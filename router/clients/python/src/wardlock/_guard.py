@@ -17,8 +17,9 @@ from ._block import Block
 from ._clock import Duration, now, seconds
 from ._errors import Error, Json, LockLost, OutcomeUnknown
 from ._holds import Uses
+from ._operation import operation
 from ._report import ClientEvent
-from ._runner import Resource, operation, resolve
+from ._runner import Resource, resolve
 from ._scope import Scope, entering, lifetime, scoped
 from ._work import NOBODY, RELEASE_PATIENCE, Caller, Owner, caller, current_owner
 
@@ -171,7 +172,8 @@ class Guard(Resource):
     async def __aexit__(
         self, kind: object, error: BaseException | None, traceback: object, *, _scope: Scope | None = None
     ) -> None:
-        interrupted = self._block is not None and self._block.leave() and isinstance(error, asyncio.CancelledError)
+        block, self._block = self._block, None
+        interrupted = block is not None and block.leave() and isinstance(error, asyncio.CancelledError)
         try:
             await self.release.aio()
         except LockLost:

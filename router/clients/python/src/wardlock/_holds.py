@@ -29,6 +29,8 @@ class Use(NamedTuple):
     """The name within a hierarchy."""
 
 
+EXCLUSIVE = Use()
+
 Uses = Mapping[str, Use]
 """By the name with its kind. A lock of a hierarchy is listed under its root instead."""
 

@@ -13,6 +13,8 @@ _VALUE = re.compile(rb'[{,]\s*"value":\s*([\[{]|[-\d][-+.\deE]*)')
 _STEPS = bytes(1 if byte in b"[{" else 255 if byte in b"]}" else 0 for byte in range(256))
 
 encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+quote = json.encoder.encode_basestring
+"""It encodes a string much faster than `encode` does a document around it."""
 _decode = json.JSONDecoder().raw_decode
 
 

@@ -20,6 +20,7 @@ import logging
 import math
 import random
 from collections import OrderedDict
+from contextvars import copy_context
 from functools import partial
 
 from websockets.frames import CloseCode
@@ -28,12 +29,14 @@ from ._call import CALL_OVERHEAD, FAILOVER_TIMEOUT, GIVE_UP, Call
 from ._clock import now
 from ._dialer import Dialer
 from ._errors import Error, Json, OutcomeUnknown, Unavailable, from_problem, malformed
+from ._gate import Gate, Ticket
 from ._message import insert_values, join_calls, split_answers
 from ._report import ClientEvent
 from ._runner import Runner, resolve
 from ._settings import Settings
 from ._socket import CLOSE_TIMEOUT, Connection
 from ._window import Window
+from ._work import caller
 
 MAX_CALLS = 1000
 MAX_BYTES = (5 << 20) - 64 * MAX_CALLS
@@ -41,11 +44,14 @@ MAX_BYTES = (5 << 20) - 64 * MAX_CALLS
 TIMER_DELAY = 0.1
 """Most calls are answered within this time, and so never need a timer."""
 MAX_PACED_BYTES = 4 << 20
-MAX_ACQUIRE_BYTES = 256 * CALL_OVERHEAD
-"""The window of the acquires. A busy process gets their answers in about a tenth of a second."""
+MAX_PLAIN_CALLS, MAX_ACQUIRES = 512, 256
+"""The places of the two gates. A busy process gets this many answers in about a tenth of a second."""
+MAX_ACQUIRE_BYTES = MAX_ACQUIRES * (CALL_OVERHEAD + 512)
 MAX_OPEN_BYTES = 32 << 20
 WAIT_GRACE, TRY_TIMEOUT = 0.85, 4.85
 """An acquire returns within 1 s after its wait, and a try within 5 s. The rest is for the way back to the caller."""
+MIN_PATIENCE = 0.1
+"""A shorter wait is meant for the lock's queue, and says nothing about the caller's deadline."""
 RETRY_BURST, RETRY_INTERVAL = 10_000, 0.005
 """The budget of retries after "overloaded", which would otherwise multiply the load, and the time to earn one more."""
 MIN_SOCKET_AGE = 0.25
@@ -79,6 +85,8 @@ class Link:
         self._open_bytes = 0
         self._plain_calls = Window(MAX_PACED_BYTES, self._admit)
         self.acquires = Window(MAX_ACQUIRE_BYTES, self._admit)
+        self._plain_gate = Gate(runner, self._plain_calls, MAX_PLAIN_CALLS)
+        self._acquire_gate = Gate(runner, self.acquires, MAX_ACQUIRES, self._report_dropped)
         self._overflow: Link | None = None
         self._last_served = self._budget_full_at = -math.inf
         self._refusals = self._unreported = 0
@@ -101,6 +109,15 @@ class Link:
         """Return the time for all of an acquire."""
         return wait + min(self.timeout, WAIT_GRACE if wait else TRY_TIMEOUT)
 
+    def plain_ticket(self, label: str) -> Ticket:
+        """Return the ticket for an operation that makes plain calls. Any thread may call this."""
+        return self._plain_gate.issue(label, self.timeout, self.timeout)
+
+    def acquire_ticket(self, label: str, wait: float) -> Ticket:
+        """Return the ticket for an acquire. Any thread may call this."""
+        limit = self.time_limit(wait)
+        return self._acquire_gate.issue(label, limit, max(wait, MIN_PATIENCE) if wait else limit)
+
     async def send(self, call: Call) -> Json:
         """Return the body of the call's successful answer, or of its last one."""
         if not call.outlives_close:
@@ -111,17 +128,20 @@ class Link:
         call.encode()
         if call.encoded.size > MAX_BYTES:
             raise Error(f"{call}: the request has {call.encoded.size} bytes, which is too large", "too-large")
-        start = call.created = now()
-        call.answer = self.runner.loop.create_future()
+        ticket = caller.get().ticket
+        start = call.created = now() - (ticket.delay if ticket and ticket.gate is self._plain_gate else 0)
+        call.answer = asyncio.Future(loop=self.runner.loop)
         call.deadline = start + (self.timeout if call.limit is None else call.limit)
         call.give_up, call.weight = start + GIVE_UP, CALL_OVERHEAD + call.encoded.size
         self._task = self._task or self.runner.spawn(self._stay_connected())
         self._open.add(call)
         self._untimed.add(call)
         self._timer = self._timer or self.runner.loop.call_later(TIMER_DELAY, self._set_timers)
+        window: Window | None = self._plain_calls
         if not call.paced:
             self._open_bytes += call.weight
-        if window := self._window(call):
+            window = None if call.wait is None else self.acquires
+        if window:
             window.enter(call)
         else:
             self._enqueue(call)
@@ -155,6 +175,8 @@ class Link:
 
     def fail(self, error: Error) -> None:
         """Fail the open calls that end with a close."""
+        self._plain_gate.flush()
+        self._acquire_gate.flush()
         for call in self._open:
             if not call.outlives_close:
                 call.fail(copy.copy(error))
@@ -171,11 +193,6 @@ class Link:
             await asyncio.wait([self.runner.spawn(self._socket.close())], timeout=CLOSE_TIMEOUT)
         if self._overflow:
             await self._overflow.close()
-
-    def _window(self, call: Call) -> Window | None:
-        if call.paced:
-            return self._plain_calls
-        return None if call.wait is None else self.acquires
 
     def _admit(self, call: Call) -> None:
         call.give_up = max(call.give_up, self._last_served + GIVE_UP)
@@ -196,6 +213,11 @@ class Link:
         if self._socket:
             self._notices.append(notice)
             self._socket.write_soon()
+
+    def _report_dropped(self, label: str, duration: float) -> None:
+        self.count_failure()
+        if self.runner.hook:
+            self.runner.emit(ClientEvent("waited", label, duration=duration), copy_context())
 
     def _report_failures(self) -> None:
         self._will_report = False

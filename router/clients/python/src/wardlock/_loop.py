@@ -35,7 +35,7 @@ class _Selector(selectors.SelectSelector):
 
     polls = 0
     _skipped = 0
-    _is_asleep = _has_rung = False
+    _is_asleep = _has_rung = _has_bytes = False
 
     def __init__(self) -> None:
         super().__init__()
@@ -74,6 +74,9 @@ class _Selector(selectors.SelectSelector):
         return key
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if self._has_bytes:  # The call that has rung is on its way by now, and does not wait for this.
+            self._has_bytes = False
+            self.bell.recv(4096)
         self._is_asleep = timeout != 0  # This comes first, so that each ring is either seen below or ends the poll.
         if self._has_rung:
             timeout = 0
@@ -85,7 +88,7 @@ class _Selector(selectors.SelectSelector):
             self.polls += 1
             for fd, flags in self._poll.poll(timeout and timeout * 1000) if self._poll else self._select_fds(timeout):
                 if fd == self._bell_fd:
-                    self.bell.recv(4096)
+                    self._has_bytes = True
                 else:
                     events.append((key := self._keys[fd], _EVENTS.get(flags, key.events)))
         self._is_asleep = False

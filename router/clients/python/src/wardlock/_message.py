@@ -4,12 +4,12 @@ Outside this module, a document holds such a value as `bytes` in its field `valu
 once, out of its message, so that a value that the application keeps does not keep the message.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
 from typing import Any, NamedTuple
 
 from ._errors import Json
-from ._json import encode, parse_answers
+from ._json import encode, parse_answers, quote
 
 _BRANCHES = ("compare", "success", "failure")
 """The lists of a transaction."""
@@ -20,46 +20,38 @@ class Encoded(NamedTuple):
 
     fields: bytes = b""
     """The JSON that follows its id."""
-    values: tuple[bytes, ...] = ()
+    values: Sequence[bytes] = ()
     size: int = 0
 
 
 def encode_call(method: str, path: str, body: Json | None, key: str | None, *, attaches: bool) -> Encoded:
     """Encode a call. One that `attaches` sends its values as bytes, and gets them so."""
-    call: Json = {"method": method, "path": path}
+    fields = f'"method":{quote(method)},"path":{quote(path)}'
     if key is not None:
-        call["key"] = key
-    values: tuple[bytes, ...] = ()
+        fields += f',"key":{quote(key)}'
+    values: list[bytes] = []
     size = 0
     if attaches:
         if body:
-            attached = _Attached()
-            body = attached.take(body)
-            for name in body.keys() & _BRANCHES:
-                body = {**body, name: list(map(attached.take, body[name]))}
-            values, size = tuple(attached.values), attached.size
-        call["attached"] = size
-    if body is not None:
-        call["body"] = body
-    fields = encode(call).encode()[1:]
-    return Encoded(fields, values, len(fields) + size)
+            body, size = _detach_values(body, values)
+        fields += f',"attached":{size}'
+    encoded = (f"{fields}}}" if body is None else f'{fields},"body":{encode(body)}}}').encode()
+    return Encoded(encoded, values, len(encoded) + size)
 
 
-class _Attached:
-    """Collects the values of one call."""
-
-    def __init__(self) -> None:
-        self.values: list[bytes] = []
-        self.size = 0
-
-    def take(self, document: Json) -> Json:
-        """Return the document with the place of its bytes, if it has any."""
-        if not isinstance(value := document.get("value"), bytes):
-            return document
-        place = self.size, len(value)
-        self.values.append(value)
-        self.size += len(value)
-        return {**document, "value": place, "encoding": "attached"}
+def _detach_values(body: Json, values: list[bytes]) -> tuple[Json, int]:
+    """Move the bytes of a body's documents to `values`. Return a copy that has their places, and their size."""
+    documents, size = [body := body.copy()], 0
+    for name in _BRANCHES:
+        if branch := body.get(name):
+            body[name] = [{**document} for document in branch]
+            documents += body[name]
+    for document in documents:
+        if isinstance(value := document.get("value"), bytes):
+            document["value"], document["encoding"] = (size, len(value)), "attached"
+            values.append(value)
+            size += len(value)
+    return body, size
 
 
 def join_calls(calls: list[bytes], values: list[bytes]) -> list[bytes]:
@@ -90,8 +82,9 @@ def insert_values(body: Json, attached: memoryview) -> None:
     for document in documents:
         if "value" in document:
             start, size = document["value"]
-            _check_end(start + size, attached)
-            document["value"] = attached[start : start + size].tobytes()
+            document["value"] = value = attached[start : start + size].tobytes()
+            if len(value) < size:
+                _check_end(start + size, attached)
 
 
 def _check_end(end: int, attached: memoryview) -> None:

@@ -220,6 +220,8 @@ class Pool:
         waiting = claim.queue is not None and not claim.is_try
         left = (claim.end if waiting else claim.deadline) - now()
         if left > 0:
+            if claim.queue is not None and (ticket := caller.get().ticket):
+                ticket.gate.leave(ticket, is_typical=False)  # The waiters of one name must not hold up other names.
             claim.woken = asyncio.get_running_loop().create_future()
             await asyncio.wait([claim.woken], timeout=None if left == math.inf else left)
         elif waiting:

@@ -22,10 +22,10 @@ from ._errors import Error, Json, LockLost, Unavailable
 from ._functions import MAX_BACKOFF, MIN_BACKOFF, WARNING_INTERVAL
 from ._grants import needs_cancel
 from ._guard import GONE, Guard, Names
+from ._operation import operation
 from ._order import entropy
 from ._pool import Claim, Pool
 from ._removal import Token, was_removed, watch_token
-from ._runner import operation
 from ._session import LiveSession
 from ._types import Health
 

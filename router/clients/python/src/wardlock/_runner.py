@@ -14,7 +14,6 @@ written as a coroutine for the I/O thread, and `operation` gives it a blocking a
 
 import asyncio
 import contextlib
-import functools
 import logging
 import math
 import sys
@@ -22,11 +21,12 @@ import threading
 import weakref
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
-from types import MethodType
-from typing import TYPE_CHECKING, Any, Concatenate, Protocol, Self, cast, overload
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
 from ._clock import now
 from ._errors import Closed, Error
+from ._gate import Ticket
 from ._holds import Holds
 from ._loop import Loop
 from ._report import ClientEvent, Hook, Reporter, log
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 FLUSH_TIMEOUT = 0.25
 INHERITED = "it was inherited from the parent process"
+
+type Work[T] = Callable[[], Coroutine[Any, Any, T]]
 
 
 class Resource:
@@ -108,21 +110,17 @@ class Runner:
         """Return whether the I/O thread takes an operation."""
         return not self.closed or (cleanup and self.is_closing())
 
-    def backlog(self) -> int:
-        """Return the number of operations that the I/O thread has not begun yet."""
-        return len(self.loop.mailbox.callbacks)
-
     def check(self) -> None:
-        if reason := self.closed:
-            raise Closed(reason)
+        if self.close_reason or self._process != process():
+            raise Closed(self.close_reason or INHERITED)
 
-    def call[T](self, work: Callable[[], Coroutine[Any, Any, T]], *, cleanup: bool = False) -> T:
+    def call[T](self, work: Work[T], *, cleanup: bool = False, ticket: Ticket | None = None) -> T:
         """Run `work` in the I/O thread, and block until it is done. A `cleanup` has no result, and need not block."""
         if cleanup and self._inside() and self.accepts(cleanup=True):
             self.detach(work)
             return cast(T, None)
         wait, notify = new_signal()
-        job = _Job(self, work, notify, cleanup=cleanup)
+        job = Job(self, work, notify, cleanup=cleanup, ticket=ticket)
         try:
             if self._submit(job, cleanup=cleanup):
                 while self._threadless and not job.done:
@@ -136,11 +134,12 @@ class Runner:
             job.abandon()
             raise
 
-    async def call_async[T](self, work: Callable[[], Coroutine[Any, Any, T]], *, cleanup: bool = False) -> T:
+    async def call_async[T](self, work: Work[T], *, cleanup: bool = False, ticket: Ticket | None = None) -> T:
         """Run `work` in the I/O thread, and wait for it without blocking the caller's event loop."""
-        mailbox = LoopMailbox.current()
-        done = mailbox.loop.create_future()
-        job = _Job(self, work, lambda: mailbox.post(lambda: resolve(done)), asyncio.current_task(), cleanup=cleanup)
+        mailbox, task = LoopMailbox.current(), asyncio.current_task()
+        done: asyncio.Future[None] = mailbox.loop.create_future()
+        notify = partial(mailbox.post, partial(resolve, done))
+        job = Job(self, work, notify, task, cleanup=cleanup, ticket=ticket)
         try:
             if self._submit(job, cleanup=cleanup):
                 if self._threadless:
@@ -151,9 +150,9 @@ class Runner:
             job.abandon()
             raise
 
-    def detach(self, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
+    def detach(self, work: Work[object]) -> None:
         """Run `work` in the I/O thread, without waiting for it."""
-        self.post(_Job(self, work, lambda: None).start)
+        self.post(Job(self, work, lambda: None).start)
 
     def post(self, callback: Callback) -> None:
         if not self.started:
@@ -218,17 +217,20 @@ class Runner:
         state = local.__dict__
         return bool(state.get("is_io") or (self.started and state.get("serves") is self.loop))
 
-    def _submit(self, job: _Job[Any], *, cleanup: bool) -> bool:
+    def _submit(self, job: Job[Any], *, cleanup: bool) -> bool:
         """Hand a job to the I/O thread. Return false if that has stopped and cannot be relied on to run it."""
         if sys.is_finalizing():  # No other thread runs any more.
             self.close_reason = self.close_reason or "the interpreter is exiting"
-        if self.accepts(cleanup=cleanup):
+        if not self.closed or (cleanup and self.is_closing()):
             if self._inside():
                 raise Error(
                     "a finalizer or token function in the client's thread can only release and close", "reentry"
                 )
-            self.post(job.start)
-            job.submitted = self.accepts(cleanup=cleanup) or job.started
+            if ticket := job.caller.ticket:
+                ticket.gate.enter(ticket, job)
+            else:
+                self.post(job.start)
+            job.submitted = not self.close_reason or self.accepts(cleanup=cleanup) or job.started
         return job.submitted
 
     def _start(self) -> None:
@@ -277,7 +279,7 @@ class Runner:
             await asyncio.wait(tasks, timeout=1)
 
 
-class _Job[T]:
+class Job[T]:
     """One call of an operation."""
 
     _result: T
@@ -288,20 +290,21 @@ class _Job[T]:
     def __init__(
         self,
         runner: Runner,
-        work: Callable[[], Coroutine[Any, Any, T]],
+        work: Work[T],
         notify: Callback,
         task: asyncio.Task[Any] | None = None,
         *,
         cleanup: bool = False,
+        ticket: Ticket | None = None,
     ) -> None:
-        self._caller = Caller(
+        self.caller = Caller(
             threading.get_ident(),
             None if task is None else id(task),
             inside.get(),
             copy_context() if runner.hook else None,
             thread_owner.get(),
             cleanup and has_given_up(task),
-            now(),
+            ticket,
         )
         self._runner, self._work, self._notify, self._is_cleanup = runner, work, notify, cleanup
 
@@ -310,14 +313,25 @@ class _Job[T]:
         if self._is_cleanup or not self._is_abandoned:
             self.task = asyncio.Task(self._run(), loop=self._runner.loop, eager_start=True)  # It keeps invariant 1.
 
+    def refuse(self, error: Error) -> None:
+        """End a job that has not started."""
+        self._error, self.done = error, True
+        self._notify()
+
     def abandon(self) -> None:
         runner, self._is_abandoned = self._runner, True
-        if runner.started and not self._error and runner.accepts(cleanup=True):
+        if self._error:
+            return
+        if ticket := self.caller.ticket:
+            ticket.gate.give_up(ticket, has_started=self.started)
+        if (self.started or self._is_cleanup) and runner.started and runner.accepts(cleanup=True):
             runner.post(self._cancel)
 
     def outcome(self) -> T:
         if not self.submitted:
             return self._run_closed()
+        if ticket := self.caller.ticket:
+            ticket.gate.leave(ticket, is_typical=not (self._error or ticket.has_waited))
         if self._error:
             raise self._error
         return self._result
@@ -333,7 +347,7 @@ class _Job[T]:
         raise AssertionError("invariant 3: an operation has suspended after close")
 
     async def _run(self) -> None:
-        caller.set(self._caller)
+        caller.set(self.caller)
         try:
             self._result = await self._work()
         except asyncio.CancelledError:
@@ -376,93 +390,3 @@ class Waiters:
     def wake(self) -> None:
         for future in self._futures:
             resolve(future)
-
-
-class _HasRunner(Protocol):
-    @property
-    def _runner(self) -> Runner: ...
-
-
-class _OperationType(type):
-    def __instancecheck__(cls, instance: object) -> bool:
-        """Accept the methods that `acquiring` returns."""
-        is_acquiring = isinstance(instance, MethodType) and hasattr(instance, "aio")
-        return super().__instancecheck__(cast(MethodType, instance).__self__ if is_acquiring else instance)
-
-
-class Operation[**P, T](metaclass=_OperationType):
-    """A method with two forms: `client.get(path)` blocks, and `await client.get.aio(path)` does not."""
-
-    def __init__(self, runner: Runner, method: Callable[P, Coroutine[Any, Any, T]]) -> None:
-        self._runner, self.__wrapped__, self.__doc__ = runner, method, method.__doc__
-
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Block until the call is done. `KeyboardInterrupt` cancels it."""
-        return self._runner.call(lambda: self.__wrapped__(*args, **kwargs), cleanup=self._is_cleanup())
-
-    async def aio(self, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Wait for the call in the running event loop. Cancelling the task cancels it."""
-        return await self._runner.call_async(lambda: self.__wrapped__(*args, **kwargs), cleanup=self._is_cleanup())
-
-    def _is_cleanup(self) -> bool:
-        return self.__wrapped__.__name__ in ("release", "close")
-
-
-class operation[S: _HasRunner, **P, T]:  # noqa: N801 - It is a decorator, like `property`.
-    """Turns a coroutine method that runs in the I/O thread into an `Operation`."""
-
-    def __init__(self, method: Callable[Concatenate[S, P], Coroutine[Any, Any, T]]) -> None:
-        self._method = method
-
-        # The class shows a plain function, so that `help` and documentation tools describe the blocking form.
-        @functools.wraps(method)
-        def blocking(instance: S, /, *args: P.args, **kwargs: P.kwargs) -> T:
-            return self.__get__(instance)(*args, **kwargs)
-
-        self._blocking: Callable[Concatenate[S, P], T] = blocking
-
-    @overload
-    def __get__(self, instance: None, owner: type) -> Callable[Concatenate[S, P], T]: ...
-    @overload
-    def __get__(self, instance: S, owner: type | None = None) -> Operation[P, T]: ...
-    def __get__(self, instance: S | None, owner: type | None = None) -> object:
-        if instance is None:
-            return self._blocking
-        return self._bind(Operation(instance._runner, self._method.__get__(instance)))
-
-    def _bind(self, bound: Operation[P, T]) -> object:
-        return bound
-
-
-class acquiring[S: _HasRunner, **P, T](operation[S, P, T]):  # noqa: N801
-    """An operation whose result its caller must release.
-
-    CPython runs signal handlers after the call of an object, before the caller can store the result or enter a `try`.
-    It does not after the call of a method, so this gives a method.
-    """
-
-    def _bind(self, bound: Operation[P, T]) -> object:
-        @functools.wraps(self._method)
-        def blocking(bound: Operation[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-            return bound._runner.call(lambda: bound.__wrapped__(*args, **kwargs))
-
-        vars(blocking)["aio"] = bound.aio
-        return MethodType(blocking, bound)
-
-
-class Closing:
-    """Makes a class with the operation `close` a context manager, for `with` and `async with`."""
-
-    close: operation[Any, [], None]
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *exception: object) -> None:
-        self.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *exception: object) -> None:
-        await self.close.aio()

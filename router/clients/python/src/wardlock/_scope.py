@@ -16,7 +16,7 @@ from functools import partial
 from opcode import opmap
 from typing import Any, cast
 
-from ._runner import Operation
+from ._operation import Operation
 from ._threads import local
 
 _WITH = {opmap.get(name) for name in ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")}

@@ -34,7 +34,7 @@ async def read_snapshot(link: Link, prefix: str) -> Snapshot:
 
 
 async def read_paths(link: Link, prefix: str) -> list[str]:
-    parts = _Parts[str](query(PATH, prefix=prefix, values="false"), itemgetter("paths"))
+    parts: _Parts[str] = _Parts(query(PATH, prefix=prefix, values="false"), itemgetter("paths"))
     await link.send(Call("GET", parts.path(), patience=PATIENCE, receiver=parts))
     return parts.items
 

@@ -12,7 +12,7 @@ from websockets.asyncio.client import ClientConnection
 from websockets.frames import DATA_OPCODES, Frame
 from websockets.protocol import Event, State
 
-from ._frame import write_frame
+from ._frame import WHOLE_MESSAGE, locate_payload, write_frame
 from ._loop import Loop
 
 CLOSE_TIMEOUT = 0.2
@@ -32,8 +32,13 @@ class Connection(ClientConnection, asyncio.BufferedProtocol):
         self.on_message: Callable[[bytes], object] = lambda _: None
         self.next_message: Callable[[], list[bytes]] = list
         """It returns the pieces of a message, or none if there is nothing to send."""
-        self._buffer = memoryview(bytearray(READ_BYTES))
+        self._buffer = bytearray(READ_BYTES)
         """Without it, asyncio maps and unmaps this much memory for each read."""
+        self._view = memoryview(self._buffer)
+        self._kept = 0
+        """The bytes at the start of the buffer that are the beginning of a frame's header."""
+        self._owed = 0
+        """The bytes that the library still needs for its frame."""
         self._fragments: list[bytes] = []
         self._will_write = False
 
@@ -45,7 +50,7 @@ class Connection(ClientConnection, asyncio.BufferedProtocol):
 
     def _write(self) -> None:
         self._will_write = False
-        if self.state is not State.OPEN:  # The gateway should close the connection next.
+        if self.protocol.state is not State.OPEN:  # The gateway should close the connection next.
             self.loop.call_later(CLOSE_TIMEOUT, self.transport.abort)
             return
         while not (self.paused or self.transport.is_closing()) and (message := self.next_message()):
@@ -56,11 +61,35 @@ class Connection(ClientConnection, asyncio.BufferedProtocol):
         self.write_soon()
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._buffer
+        return self._view[self._kept :] if self._kept else self._view
 
     def buffer_updated(self, nbytes: int) -> None:
         self.received += nbytes
-        self.data_received(cast(bytes, self._buffer[:nbytes]))  # The library copies it at once.
+        start, end = 0, self._kept + nbytes
+        while start < end and (taken := self._take(start, end)) > start:
+            start = taken
+        self._kept = end - start
+        if self._kept:
+            self._buffer[: self._kept] = self._buffer[start:end]
+
+    def _take(self, start: int, end: int) -> int:
+        """Deliver the next message, or else give the library at most one frame. Return where the rest begins."""
+        if (state := self.protocol.state) is not State.OPEN:
+            # The frames begin after one of the lines of the response.
+            stop = (state is State.CONNECTING and self._buffer.find(b"\n", start, end) + 1) or end
+        elif self._owed:
+            stop = min(start + self._owed, end)
+            self._owed -= stop - start
+        elif payload := locate_payload(self._buffer, start, end):
+            begin, stop = payload
+            if begin < stop <= end and self._buffer[start] in WHOLE_MESSAGE and not self._fragments:
+                self.on_message(self._view[begin:stop].tobytes())
+                return stop
+            self._owed, stop = max(stop - end, 0), min(stop, end)
+        else:
+            return start
+        self.data_received(cast(bytes, self._view[start:stop]))  # The library copies it at once.
+        return stop
 
     def process_event(self, event: Event) -> None:
         if not (isinstance(event, Frame) and event.opcode in DATA_OPCODES):

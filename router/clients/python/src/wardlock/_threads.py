@@ -78,10 +78,11 @@ def user_thread_starter() -> Callable[[str, Callback], None]:
 def new_signal() -> tuple[Callable[..., object], Callback]:
     """Return `wait(timeout=…)` for the caller, and the function with which any thread ends that wait, once."""
     # A hub runs signal handlers and finalizers, too, and cannot yield to itself.
-    if (gevent := _gevent()) and (hub := gevent.get_hub()) is not gevent.getcurrent():
+    if "gevent" in sys.modules and (gevent := _gevent()) and (hub := gevent.get_hub()) is not gevent.getcurrent():
         event = sys.modules["gevent.event"].Event()
         return event.wait, lambda: hub.loop and hub.loop.run_callback_threadsafe(event.set)
-    if (eventlet := _eventlet()) and eventlet.hubs.get_hub().greenlet is not eventlet.getcurrent():
+    eventlet = "eventlet" in sys.modules and _eventlet()
+    if eventlet and eventlet.hubs.get_hub().greenlet is not eventlet.getcurrent():
         semaphore, mailbox = eventlet.Semaphore(0), _eventlet_mailbox(eventlet)
         return semaphore.acquire, lambda: mailbox.post(semaphore.release)
     lock = new_lock()

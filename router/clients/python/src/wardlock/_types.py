@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from ._errors import Json
-from ._values import LazyValue, with_data
+from ._values import LazyValue
 
 Mode = Literal["exclusive", "shared", "intent-shared", "intent-exclusive", "shared-intent-exclusive"]
 """The mode of a lock. The intent modes belong to hierarchies; a semaphore is requested by its `permits`."""
@@ -142,6 +142,8 @@ def parse_event(document: Json) -> Event:
         content_type=document.get("contentType"),
     )
     if (data := document.get("value")) is not None:
+        object.__setattr__(event, "data", data)
         object.__setattr__(event, "_document", document)
+        object.__delattr__(event, "value")
         object.__delattr__(event, "fields")
-    return with_data(event, data)
+    return event

@@ -30,14 +30,6 @@ class LazyValue:
             return object.__getattribute__(self, name)
 
 
-def with_data[L: LazyValue](holder: L, data: bytes | None) -> L:
-    """Give a new object the bytes from which its `value` is made."""
-    if data is not None:
-        object.__setattr__(holder, "data", data)
-        object.__delattr__(holder, "value")
-    return holder
-
-
 @dataclass(frozen=True, slots=True)
 class Entry(LazyValue):
     """A configuration value at one version.
@@ -65,9 +57,22 @@ Stored = tuple[str, int, str | None, bytes | None]
 """The path, version, content type and data of an entry. It is cheaper to make, and nobody can change it."""
 
 
+_set_path, _set_value, _set_version, _set_content_type, _set_data = (
+    getattr(Entry, name).__set__ for name in ("path", "value", "version", "content_type", "data")
+)
+
+
 def new_entry(stored: Stored) -> Entry:
+    """Fill the slots directly, which takes a third of the time of a frozen class's constructor."""
+    entry = object.__new__(Entry)
     path, version, content_type, data = stored
-    return with_data(Entry(path, None, version, content_type), data)
+    _set_path(entry, path)
+    _set_version(entry, version)
+    _set_content_type(entry, content_type)
+    _set_data(entry, data)
+    if data is None:
+        _set_value(entry, None)
+    return entry
 
 
 def parse_entry(document: Json) -> Entry:
@@ -76,10 +81,9 @@ def parse_entry(document: Json) -> Entry:
 
 def encode_put(value: object, content_type: str | None) -> Json:
     """Return the fields that store a value. Bytes say nothing about their type, so they keep that of their path."""
-    fields = encode_value(value, content_type, as_document=False)
     if isinstance(value, Buffer) and not content_type:
-        fields["keepType"] = True
-    return fields
+        return {"value": bytes(value), "contentType": BYTES, "keepType": True}
+    return encode_value(value, content_type, as_document=False)
 
 
 def encode_value(value: object, content_type: str | None, *, as_document: bool) -> Json:

@@ -9,7 +9,8 @@ from ._clock import Duration, now, seconds
 from ._errors import Error, Json, Unavailable, malformed
 from ._feed import Feed, Page
 from ._link import Link
-from ._runner import Closing, Resource, operation
+from ._operation import Closing, operation
+from ._runner import Resource
 from ._types import Event, parse_event
 
 

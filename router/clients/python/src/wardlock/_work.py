@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import math
 import sys
 import threading
 import weakref
@@ -13,6 +12,7 @@ from types import AsyncGeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
+    from ._gate import Ticket
     from ._guard import Guard
 
 RELEASE_PATIENCE = 0.05
@@ -42,8 +42,7 @@ class Caller(NamedTuple):
     thread_owner: Owner | None = None
     has_given_up: bool = False
     """Whether it cleans up after a timeout, a cancellation or an interrupt."""
-    since: float = math.inf
-    """The time of its call."""
+    ticket: Ticket | None = None
 
     def is_inside(self, block: Owner | None) -> bool:
         """Return whether a block cannot end while this caller waits."""

@@ -1,0 +1,185 @@
+"""Measures how one client keeps its deadlines when it is offered more locks than it can serve.
+
+Each call takes and releases a lock with a new name. The best rate is that of callers that never pause, at their best
+number. The program then offers a multiple of it, whatever becomes of the earlier calls. It fails unless 80 %
+of the best rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
+"""
+
+import argparse
+import asyncio
+import itertools
+import resource
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
+
+import wardlock
+
+MAX_DELAY = 0.1
+MIN_SHARE = 0.8
+CONCURRENCIES = (32, 96, 256)
+THREADS = 300
+CALLERS = ("timeout", "wait", "threads")
+
+
+class Round:
+    """The calls of one rate, or of one number of callers.
+
+    Tasks have an `asyncio.timeout`, and with `wait` also a shorter wait. Threads have their time left as their wait.
+    """
+
+    def __init__(self, client: wardlock.Client, callers: str, deadline: float) -> None:
+        self._client, self._callers, self._deadline = client, callers, deadline
+        self._wait = 0.6 * deadline if callers == "wait" else None
+        self._prefix, self._numbers = f"overload/{uuid.uuid4().hex[:8]}/", itertools.count()
+        self.in_time = self.refused = self.failed = self.late = 0
+
+    async def repeat(self, concurrency: int, seconds: float) -> float:
+        """Return the rate of callers that each start a call when their previous one has ended."""
+
+        async def in_task() -> None:
+            while (now := time.monotonic()) < start + seconds:
+                await self._call_in_task(now + self._deadline)
+
+        def in_thread() -> None:
+            while (now := time.monotonic()) < start + seconds:
+                self._call_in_thread(now + self._deadline)
+
+        start = time.monotonic()
+        if self._callers == "threads":
+            with ThreadPoolExecutor(concurrency) as pool:
+                await asyncio.gather(*(asyncio.wrap_future(pool.submit(in_thread)) for _ in range(concurrency)))
+        else:
+            await asyncio.gather(*(in_task() for _ in range(concurrency)))
+        return self.in_time / (time.monotonic() - start)
+
+    async def offer(self, rate: float, seconds: float) -> None:
+        """Start calls at a steady rate. Each deadline counts from the time at which its call was due to start."""
+        if self._callers == "threads":
+            self._offer_to_threads(rate, seconds)
+            return
+        tasks: set[asyncio.Task[None]] = set()
+        for arrival in arrivals(rate, seconds):
+            if (pause := arrival - time.monotonic()) > 0:
+                await asyncio.sleep(pause)
+            tasks.add(task := asyncio.create_task(self._call_in_task(arrival + self._deadline)))
+            task.add_done_callback(tasks.discard)
+        await asyncio.gather(*tasks)
+
+    def count_held(self) -> int:
+        return len(self._client.call("GET", f"/locks?limit=1000&prefix={self._prefix}")["locks"])
+
+    def _offer_to_threads(self, rate: float, seconds: float) -> None:
+        """Start all threads first, because a busy process takes longer than a deadline to start them."""
+
+        def work() -> None:
+            while due := deadlines.get():
+                self._call_in_thread(due)
+
+        deadlines: SimpleQueue[float | None] = SimpleQueue()
+        threads = [threading.Thread(target=work, daemon=True) for _ in range(THREADS)]
+        for thread in threads:
+            thread.start()
+        for arrival in arrivals(rate, seconds):
+            if (pause := arrival - time.monotonic()) > 0:
+                time.sleep(pause)
+            deadlines.put(arrival + self._deadline)
+        for _ in threads:
+            deadlines.put(None)
+        for thread in threads:
+            thread.join()
+
+    async def _call_in_task(self, due: float) -> None:
+        try:
+            async with asyncio.timeout_at(due), self._client.lock(self._name(), wait=self._wait):
+                pass
+        except (TimeoutError, wardlock.Error) as error:
+            self._count(due, error)
+        else:
+            self._count(due, None)
+
+    def _call_in_thread(self, due: float) -> None:
+        if (left := due - time.monotonic()) <= 0:
+            self._count(due, TimeoutError())
+            return
+        try:
+            with self._client.lock(self._name(), wait=left):
+                pass
+        except wardlock.Error as error:
+            self._count(due, error)
+        else:
+            self._count(due, None)
+
+    def _name(self) -> str:
+        return f"{self._prefix}{next(self._numbers)}"
+
+    def _count(self, due: float, error: Exception | None) -> None:
+        delay = time.monotonic() - due
+        if delay <= 0 and error is None:
+            self.in_time += 1
+        elif delay <= 0 and isinstance(error, wardlock.Unavailable):
+            self.refused += 1
+        else:
+            self.failed += 1
+        self.late += delay > MAX_DELAY
+
+
+def arrivals(rate: float, seconds: float) -> Iterator[float]:
+    start = time.monotonic()
+    for index in range(int(rate * seconds)):
+        yield start + index / rate
+
+
+async def measure(callers: str, deadline: float, duration: float, load: float) -> bool:
+    """Print the figures, and return whether they meet the targets."""
+    async with wardlock.Client() as client:
+        rates = {each: await Round(client, callers, 60).repeat(each, duration / 12) for each in CONCURRENCIES}
+        concurrency = max(rates, key=rates.__getitem__)
+        before = await Round(client, callers, 60).repeat(concurrency, duration / 4)
+        overload = Round(client, callers, deadline)
+        await overload.offer(load * before, duration)
+        await asyncio.sleep(1)
+        rate, held = overload.in_time / duration, overload.count_held()
+        # The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
+        best = (before + await Round(client, callers, 60).repeat(concurrency, duration / 4)) / 2
+    figures = {
+        "best/s": best,
+        "offered/s": load * before,
+        "in time/s": rate,
+        "refused early": overload.refused,
+        "other failures": overload.failed,
+        "over 100 ms late": overload.late,
+        "held afterwards": held,
+        "client MB": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
+    }
+    print("|", " | ".join(figures), "|")
+    print("|---" * len(figures) + "|")
+    print("|", " | ".join(f"{figure:.0f}" for figure in figures.values()), "|")
+    multiple = "twice" if load == 2 else f"{load:g} times"
+    print(f"\nat {multiple} the best rate, {100 * rate / best:.0f} % of it succeeds in time")
+    return rate >= MIN_SHARE * best and overload.late == held == 0
+
+
+def positive(text: str) -> float:
+    if not 0 < (number := float(text)) < float("inf"):
+        raise argparse.ArgumentTypeError("it must be positive")
+    return number
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="overload BINARY", description=__doc__)
+    parser.add_argument("--deadline", type=positive, default=0.25, help="the seconds that each call has")
+    parser.add_argument("--duration", type=positive, default=6, help="the seconds of the overload")
+    parser.add_argument("--load", type=positive, default=2, help="the offered rate, as a multiple of the best")
+    parser.add_argument("--callers", choices=CALLERS, default="timeout", help="what gives a call its deadline")
+    args = parser.parse_args()
+    if not asyncio.run(measure(args.callers, args.deadline, args.duration, args.load)):
+        sys.exit("the client does not withstand the overload")
+
+
+if __name__ == "__main__":
+    main()
