@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
+import java.util.function.BooleanSupplier;
 import java.util.function.UnaryOperator;
 
 /**
@@ -36,6 +37,7 @@ final class Acquisition<G extends Guard> {
     long arrival;
 
     private final Pool pool;
+    private final Window window;
     private final Executor delivery;
     private final UnaryOperator<Runnable> context;
     private final Moment waitEnd;
@@ -48,6 +50,9 @@ final class Acquisition<G extends Guard> {
     /** Whether a gateway has counted the failure of an earlier request. */
     private boolean isKnownToGateway;
     private boolean ended;
+    private boolean isAwaited;
+    /** Its place from the grant until its caller runs again. So callers that lack CPU time slow the intake down. */
+    private Window.Reservation handOver;
 
     /** Creates an acquisition whose result is completed on {@code delivery}. */
     Acquisition(Pool pool, Claim<G> claim, Executor delivery) {
@@ -58,6 +63,7 @@ final class Acquisition<G extends Guard> {
     Acquisition(Pool pool, Claim<G> claim, Executor delivery, UnaryOperator<Runnable> context) {
         this.pool = pool;
         this.claim = claim;
+        this.window = pool.transport.outbox.windowOf(lane());
         this.delivery = delivery;
         this.context = context;
         this.priority = claim.options().priority();
@@ -70,15 +76,33 @@ final class Acquisition<G extends Guard> {
 
     CompletableFuture<G> begin() {
         pool.transport.dialer.checkCaller();
-        long limitNanos = deadline.nanos() - began.nanos();
-        if (pool.transport.overload.refuses(limitNanos)) {
+        var entry = new Intake.Entry(result, deadline.nanos() - began.nanos(), patienceNanos()) {
+            @Override
+            void start() {
+                arrive();
+            }
+
+            @Override
+            void refuse() {
+                fail(Overload.error());
+            }
+        };
+        if (!pool.transport.outbox.offer(lane(), entry)) {
             reportFailure();
             reportWait(false);
             result.completeExceptionally(Overload.error());
-        } else {
-            pool.transport.intake.add(result, limitNanos, this::arrive, () -> fail(Overload.error()));
         }
         return result;
+    }
+
+    /** Begins it, and waits for its guard. Its result must be completed on the loop, and stay private. */
+    G await() {
+        isAwaited = true;
+        BooleanSupplier isOverloaded = window.overload::isShedding;
+        Futures.cancelIfInterrupted(result, isOverloaded);
+        var guard = Futures.await(begin(), isOverloaded);
+        handOver.release();
+        return guard;
     }
 
     boolean isOverdue() {
@@ -87,6 +111,11 @@ final class Acquisition<G extends Guard> {
 
     void start(Pool.Turn turn) {
         unused = turn;
+        if (turn.session().id() != null) {
+            resume();
+            return;
+        }
+        keepPlaceUntil(turn.session().opened);
         pool.loop.whenDone(turn.session().opened, (opened, error) -> {
             if (error != null) {
                 fail(pool.refusal() == null ? error : pool.refusal());
@@ -114,6 +143,20 @@ final class Acquisition<G extends Guard> {
     @Override
     public String toString() {
         return claim.toString();
+    }
+
+    private Outbox.Lane lane() {
+        return claim.options().maxWait().isZero() ? Outbox.Lane.SHORT : Outbox.Lane.WAIT;
+    }
+
+    private void keepPlaceUntil(CompletableFuture<?> step) {
+        var place = window.reserve();
+        pool.loop.whenDone(step, (_, _) -> place.release());
+    }
+
+    /** Returns the time that its caller means to wait. The rest of its limit is only for a slow response. */
+    private long patienceNanos() {
+        return (lane() == Outbox.Lane.WAIT ? waitEnd : deadline).nanos() - began.nanos();
     }
 
     private void arrive() {
@@ -254,11 +297,18 @@ final class Acquisition<G extends Guard> {
             fail(loss);
         } else {
             end(!result.isDone());
-            delivery.execute(() -> {
-                if (!result.complete(guard)) {
-                    guard.releaseAsync();
-                }
-            });
+            handOver = window.reserve();
+            delivery.execute(() -> deliver(guard));
+        }
+    }
+
+    private void deliver(G guard) {
+        if (!isAwaited) {
+            handOver.release();
+        }
+        if (!result.complete(guard)) {
+            handOver.release();
+            guard.releaseAsync();
         }
     }
 
@@ -283,7 +333,12 @@ final class Acquisition<G extends Guard> {
             turn.session().settle(sent);
             pool.giveBack(turn);
         } else {
-            pool.giveBackAfter(undo(turn.session(), sent), turn);
+            var undone = undo(turn.session(), sent);
+            if (!Outbox.activeUntil(sent).hasPassed()) {
+                // Otherwise nothing would limit the rate of requests that are given up at once.
+                keepPlaceUntil(undone);
+            }
+            pool.giveBackAfter(undone, turn);
         }
         // The cluster cancels a wait that is not sent again soon after its gateway or leader has failed.
         if (error.endsSession() || error.is("request-too-old") || error.is("cancelled")) {

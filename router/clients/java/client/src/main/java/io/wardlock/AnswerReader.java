@@ -1,8 +1,10 @@
 package io.wardlock;
 
 import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
+import com.google.gson.JsonPrimitive;
 import com.google.gson.stream.JsonReader;
 import com.google.gson.stream.JsonToken;
 import java.io.IOException;
@@ -50,7 +52,7 @@ final class AnswerReader {
         boolean asksToMove = false;
         long retryAfterMs = 0;
         int length = 0;
-        JsonObject body = null;
+        var body = new JsonObject();
         json.beginObject();
         while (json.hasNext()) {
             var name = json.nextName();
@@ -65,15 +67,42 @@ final class AnswerReader {
                 case "move" -> asksToMove = json.nextBoolean();
                 case "retryAfterMs" -> retryAfterMs = json.nextLong();
                 case "attached" -> length = json.nextInt();
-                case "body" -> body = JsonParser.parseReader(json) instanceof JsonObject object ? object : null;
+                case "body" -> readBody(body);
                 default -> json.skipValue();
             }
         }
         json.endObject();
-        body = Objects.requireNonNullElseGet(body, JsonObject::new);
         var attached = message.slice(offset, length);
         offset += length;
         return new Answer(id, status, hasMore, asksToMove, retryAfterMs, body, values(body, attached));
+    }
+
+    private void readBody(JsonObject body) throws IOException {
+        if (json.peek() != JsonToken.BEGIN_OBJECT) {
+            json.skipValue();
+            return;
+        }
+        json.beginObject();
+        while (json.hasNext()) {
+            var name = json.nextName();
+            body.add(name, json.peek() == JsonToken.BEGIN_ARRAY && name.equals("paths") ? readPaths() : readAny());
+        }
+        json.endObject();
+    }
+
+    /** A list can have many thousand paths, and Gson's own loop takes much longer for them. */
+    private JsonArray readPaths() throws IOException {
+        var paths = new JsonArray();
+        json.beginArray();
+        while (json.hasNext()) {
+            paths.add(readAny());
+        }
+        json.endArray();
+        return paths;
+    }
+
+    private JsonElement readAny() throws IOException {
+        return json.peek() == JsonToken.STRING ? new JsonPrimitive(json.nextString()) : JsonParser.parseReader(json);
     }
 
     private static int firstZero(ByteBuffer message) {

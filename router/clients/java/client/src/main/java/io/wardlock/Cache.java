@@ -15,7 +15,7 @@ import java.util.function.Consumer;
  * A local view of the locks, the configuration values or the services under a prefix. Reading it makes no call and
  * works during an outage. It is thread-safe, and all that it returns is immutable.
  *
- * <p>It follows the cluster on a thread of its own, and an entry never goes back to an earlier state. A cache of values
+ * <p>It follows the cluster in the background, and an entry never goes back to an earlier state. A cache of values
  * has all of a transaction or none of it: use {@link #snapshot} to read several entries of one state. In a cache of
  * locks or services, two entries can be from different moments. {@link #onChange} tells you when to look again.
  *
@@ -39,6 +39,8 @@ public final class Cache<T> implements AutoCloseable {
     private final Entries<T> entries = new Entries<>();
     private volatile Moment completeAt = Moment.now();
     private volatile boolean closed;
+    /** Whether the last update has failed. It belongs to the worker that runs {@link #update}. */
+    private boolean isStale;
 
     private Cache(Wardlock client, Follower<T> follower, String prefix) {
         this.client = client;
@@ -53,7 +55,7 @@ public final class Cache<T> implements AutoCloseable {
     static <T> Cache<T> open(Wardlock client, Follower<T> follower, String prefix) {
         var cache = new Cache<>(client, follower, prefix);
         cache.apply(follower.load());
-        client.loop().workers().execute(cache::follow);
+        cache.awaitNews();
         return cache;
     }
 
@@ -100,26 +102,33 @@ public final class Cache<T> implements AutoCloseable {
         follower.close();
     }
 
-    private void follow() {
-        boolean isStale = false;
-        while (!closed) {
-            try {
-                apply(follower.next());
-                isStale = false;
-            } catch (RuntimeException failure) {
-                var e = WardlockException.from(failure);
-                if (e.is("closed") || e.is("cancelled")) {
-                    follower.close();
-                    return;
-                }
-                if (!(e instanceof WatchGapException)) {
-                    client.loop().reporter.log(isStale ? Level.DEBUG : Level.WARNING,
-                            "the cache of \"" + prefix + "\" is stale: " + e, null);
-                    isStale = true;
-                    LockSupport.parkNanos(Duration.ofSeconds(1).toNanos());
-                }
+    /** A cache takes a thread only for an update, so many quiet ones need none. */
+    private void awaitNews() {
+        follower.news().thenRun(() -> {
+            if (!closed) {
+                client.loop().workers().execute(this::update);
+            }
+        });
+    }
+
+    private void update() {
+        try {
+            apply(follower.next());
+            isStale = false;
+        } catch (RuntimeException failure) {
+            var e = WardlockException.from(failure);
+            if (e.is("closed") || e.is("cancelled")) {
+                follower.close();
+                return;
+            }
+            if (!(e instanceof WatchGapException)) {
+                client.loop().reporter.log(isStale ? Level.DEBUG : Level.WARNING,
+                        "the cache of \"" + prefix + "\" is stale: " + e, null);
+                isStale = true;
+                LockSupport.parkNanos(Duration.ofSeconds(1).toNanos());
             }
         }
+        awaitNews();
     }
 
     private void apply(Follower.Change<T> change) {

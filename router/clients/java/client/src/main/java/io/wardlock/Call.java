@@ -74,8 +74,6 @@ final class Call {
 
     /** The id of the attempt in flight, or 0. */
     long id;
-    /** The time since which it waits for a place in its {@link Window}, in nanoseconds. */
-    long queuedAt;
     Moment firstSent;
     Moment lastSent;
     /** The time at which silence ends the connection, and whether it was already put off for this attempt. */
@@ -250,15 +248,12 @@ final class Call {
         reprieved = false;
         hasAnswer = false;
         var target = receiver == null ? path : receiver.onAttempt();
-        var item = Json.object("id", id, "method", method, "path", target, "body", body, "key", key);
         long nanosLeft = deadline.nanos() - now.nanos();
-        if (nanosLeft < GIVE_UP.toNanos() && !harmless && !persistent) {
-            item.add("timeout", Json.element(timeoutFor(Duration.ofNanos(nanosLeft))));
-        }
-        if (attached != null) {
-            item.addProperty("attached", Message.lengthOf(attached));
-        }
-        return Json.text(item);
+        boolean isHurried = nanosLeft < GIVE_UP.toNanos() && !harmless && !persistent;
+        var timeout = isHurried ? timeoutFor(Duration.ofNanos(nanosLeft)) : null;
+        var length = attached == null ? null : Message.lengthOf(attached);
+        return JsonText.ofFields("id", id, "method", method, "path", target, "body", body, "timeout", timeout,
+                "attached", length, "key", key);
     }
 
     /** The cluster refuses a change that it cannot commit in this time. Only an acquire can do without that answer. */

@@ -2,6 +2,7 @@ package io.wardlock;
 
 import com.google.gson.JsonObject;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.function.Function;
@@ -34,7 +35,9 @@ record Claim<G extends Guard>(
     }
 
     List<Key> keys() {
-        return names.stream().map(name -> new Key(kind, name, false)).toList();
+        var keys = new Key[names.size()];
+        Arrays.setAll(keys, i -> new Key(kind, names.get(i), false));
+        return List.of(keys);
     }
 
     boolean isInHierarchy() {
@@ -45,11 +48,9 @@ record Claim<G extends Guard>(
         return fields.has("locks") ? Json.list(fields, "locks", Mode::of).get(names.indexOf(name)) : options.mode();
     }
 
-    /** Returns the roots of the hierarchies in which it asks for locks. */
+    /** Returns the roots of its names, if it {@linkplain #isInHierarchy is in a hierarchy}. */
     Stream<Key> roots() {
-        return names.stream().filter(name -> isInHierarchy())
-                .map(name -> new Key(kind, name.substring(0, name.indexOf('}') + 1), true))
-                .distinct();
+        return names.stream().map(name -> new Key(kind, name.substring(0, name.indexOf('}') + 1), true)).distinct();
     }
 
     /** Returns its name in events. */

@@ -114,7 +114,7 @@ public final class Config {
 
     private long store(String path, Value value, Long expectedVersion) {
         var attached = new Attached();
-        var body = Json.with(value.toPut(attached), "expectedVersion", expectedVersion);
+        var body = Json.add(value.toPut(attached), "expectedVersion", expectedVersion);
         var call = new Call("PUT", url(path), body, client.timeout()).keyed().attaching(attached.pieces());
         return Json.number(Futures.await(client.send(call)), "version");
     }

@@ -3,6 +3,7 @@ package io.wardlock;
 import io.wardlock.internal.Blocking;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
@@ -15,35 +16,57 @@ final class Deferred {
 
     /** Returns a future that completes like {@code result}, or null if that is no future or has completed. */
     static CompletableFuture<Object> of(Object result, Executor workers) {
-        if (result instanceof CompletionStage<?> stage) {
-            var end = new CompletableFuture<>();
-            stage.whenComplete((value, error) -> complete(end, value, error));
-            return end.isDone() ? null : end;
-        } else if (result instanceof Future<?> future && !future.isDone()) {
-            var end = new CompletableFuture<>();
-            workers.execute(() -> {
-                try {
-                    end.complete(future.get());
-                } catch (ExecutionException | CancellationException | InterruptedException e) {
-                    end.completeExceptionally(e);
-                }
-            });
-            return end;
-        }
-        return null;
+        var end = endOf(result, workers);
+        return end.isDone() ? null : end;
     }
 
     /** Returns work that ends only when the future that it may return has completed. */
     static <G extends Guard, T, E extends Exception> Locker.Work<G, T, E> awaiting(Locker.Work<G, T, E> work) {
         return guard -> {
             var result = work.run(guard);
-            var end = of(result, guard.session.loop.workers());
-            if (end != null) {
-                // Cancelling a future does not stop the work behind it.
-                Blocking.awaitUninterruptibly(end, Long.MAX_VALUE);
-            }
+            awaitEnd(result, guard);
             return result;
         };
+    }
+
+    /** Returns a job that ends like the future that it returns. */
+    static <E extends Exception> Locker.Action<E> joining(Locker.Work<HeldLock, ?, E> job) {
+        return lock -> {
+            var end = awaitEnd(job.run(lock), lock);
+            switch (WardlockException.unwrap(end.handle((_, error) -> error).join())) {
+                case null -> { }
+                case RuntimeException unchecked -> throw unchecked;
+                case Error error -> throw error;
+                case Throwable checked -> throw new CompletionException(checked);
+            }
+        };
+    }
+
+    private static CompletableFuture<Object> awaitEnd(Object result, Guard guard) {
+        var end = endOf(result, guard.session.loop.workers());
+        // Cancelling a future does not stop the work behind it.
+        Blocking.awaitUninterruptibly(end, Long.MAX_VALUE);
+        return end;
+    }
+
+    /** Returns a future that completes like {@code result}, or one that is complete if that is no future. */
+    private static CompletableFuture<Object> endOf(Object result, Executor workers) {
+        var end = new CompletableFuture<>();
+        if (result instanceof CompletionStage<?> stage) {
+            stage.whenComplete((value, error) -> complete(end, value, error));
+        } else if (result instanceof Future<?> future) {
+            Executor waiter = future.isDone() ? Runnable::run : workers;
+            waiter.execute(() -> {
+                try {
+                    end.complete(future.state() == Future.State.SUCCESS ? future.resultNow() : future.get());
+                } catch (ExecutionException | CancellationException | InterruptedException e) {
+                    end.completeExceptionally(e);
+                }
+            });
+        } else {
+            end.complete(result);
+        }
+        return end;
     }
 
     static void complete(CompletableFuture<Object> future, Object value, Throwable error) {

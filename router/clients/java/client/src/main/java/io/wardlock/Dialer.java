@@ -12,7 +12,9 @@ import java.security.GeneralSecurityException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
@@ -29,7 +31,7 @@ final class Dialer {
     private final Proxies proxies;
     private final Supplier<SSLContext> tls;
     private final Supplier<String> token;
-    private final ThreadLocal<Boolean> readingToken = new ThreadLocal<>();
+    private final Set<Thread> readingToken = ConcurrentHashMap.newKeySet();
     private final Spread<URI> gateways;
     private final Spread<InetSocketAddress> routes = new Spread<>(false);
     private boolean hasDialed;
@@ -57,7 +59,7 @@ final class Dialer {
     }
 
     boolean isReadingToken() {
-        return readingToken.get() != null;
+        return !readingToken.isEmpty() && readingToken.contains(Thread.currentThread());
     }
 
     URI nextAddress() {
@@ -184,12 +186,12 @@ final class Dialer {
     private String readToken() {
         String bearer;
         try {
-            readingToken.set(true);
+            readingToken.add(Thread.currentThread());
             bearer = token.get();
         } catch (RuntimeException e) {
             throw WardlockException.of("unauthenticated", "cannot get the token: " + e.getMessage(), e);
         } finally {
-            readingToken.remove();
+            readingToken.remove(Thread.currentThread());
         }
         if (bearer == null) {
             return null;

@@ -2,6 +2,7 @@ package io.wardlock;
 
 import java.util.List;
 import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
 
 /** Follows the locks or the services under a prefix: it lists them, and then watches them until there is a gap. */
 final class EventFollower<T> implements Follower<T> {
@@ -34,6 +35,11 @@ final class EventFollower<T> implements Follower<T> {
         unapplied = null;
         inSync = true;
         return new Change<>(entries, true, started);
+    }
+
+    @Override
+    public CompletableFuture<Void> news() {
+        return inSync && unapplied == null ? feed.news() : CompletableFuture.completedFuture(null);
     }
 
     @Override

@@ -74,6 +74,13 @@ final class Feed implements AutoCloseable {
         }
     }
 
+    /** Returns a future that completes when there is an update to take, or a call to make again. */
+    synchronized CompletableFuture<Void> news() {
+        boolean isQuiet = kept.isEmpty() && call != null && !call.result.isDone();
+        news = isQuiet ? new CompletableFuture<>() : CompletableFuture.completedFuture(null);
+        return news;
+    }
+
     /** Waits for the next update, however long the cluster is unavailable. */
     Update next() {
         return poll(Moment.in(Moment.FOREVER)).orElseThrow();
@@ -167,14 +174,19 @@ final class Feed implements AutoCloseable {
         opened.result.whenComplete((response, error) -> onEnded(opened, response, error));
     }
 
-    private synchronized void onEnded(Call ended, JsonObject lastAnswer, Throwable error) {
+    private void onEnded(Call ended, JsonObject lastAnswer, Throwable error) {
+        continueAfter(ended, lastAnswer, error).complete(null);
+    }
+
+    /** Returns the future that the reader waits for. */
+    private synchronized CompletableFuture<Void> continueAfter(Call ended, JsonObject lastAnswer, Throwable error) {
         if (error != null && WardlockException.from(error).is("closed")) {
             close();
         } else if (lastAnswer != null && ended == call && shape.follows() && keptBytes <= MAX_KEPT_BYTES) {
             // If this waited for a busy reader, the cluster could drop the events behind the token meanwhile.
             open(Moment.FOREVER);
         }
-        news.complete(null);
+        return news;
     }
 
     /** Other paths may be visible after a refusal, and no update from the old token would bring them. */
@@ -237,7 +249,9 @@ final class Feed implements AutoCloseable {
             keptBytes += bytes;
             since = update.token();
             own.deadline = Moment.in(Moment.FOREVER);
-            news.complete(null);
+            // A reader that woke up now would only block on the monitor.
+            var awaited = news;
+            client.loop().executeFirst(() -> awaited.complete(null));
         }
 
         private Moment completeAt(JsonObject body) {

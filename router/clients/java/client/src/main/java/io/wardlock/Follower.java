@@ -2,6 +2,7 @@ package io.wardlock;
 
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 
 /** Brings a {@link Cache} its changes. One thread at a time asks for them, and any thread may close it. */
 interface Follower<T> {
@@ -17,6 +18,9 @@ interface Follower<T> {
 
     /** Reads the first state. That fails like any other read, and then leaves nothing open. */
     Change<T> load();
+
+    /** Returns a future that completes when {@link #next} has work to do. */
+    CompletableFuture<Void> news();
 
     /** Waits for the next change. If this fails, it can be called again. */
     Change<T> next();

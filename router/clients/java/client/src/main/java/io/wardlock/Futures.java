@@ -3,10 +3,22 @@ package io.wardlock;
 import io.wardlock.internal.Blocking;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 
 /** Turns futures into blocking calls. Errors are thrown as copies, so that they have the caller's stack trace. */
 final class Futures {
+    /** The cause of a cancellation. Its stack trace would only repeat that of the error. */
+    private static final class Interrupt extends InterruptedException {
+        private static final long serialVersionUID = 1L;
+
+        @Override
+        public Throwable fillInStackTrace() {
+            return this;
+        }
+    }
+
+    private static final String INTERRUPTED = "the thread was interrupted";
     /** The time for which a caller that has given up still waits for a release. */
     private static final Duration GRACE = Duration.ofMillis(50);
 
@@ -15,17 +27,33 @@ final class Futures {
 
     /** Waits for the result. An interrupt fails the future, which cancels the work behind it. */
     static <T> T await(CompletableFuture<T> future) {
+        return await(future, () -> false);
+    }
+
+    /** Waits for the result. While {@code isOverloaded}, the error for an interrupt saves the cost of a stack trace. */
+    static <T> T await(CompletableFuture<T> future, BooleanSupplier isOverloaded) {
         try {
-            Blocking.await(future, Long.MAX_VALUE);
-        } catch (InterruptedException e) {
-            future.completeExceptionally(interrupted(e));
+            Blocking.park(future, Long.MAX_VALUE);
         } catch (RuntimeException | Error e) {
             if (future.completeExceptionally(e)) {
                 throw e;
             }
         }
+        cancelIfInterrupted(future, isOverloaded);
         // A result that won the race is returned, because it may be a lock.
         return join(future);
+    }
+
+    /** Fails a future that is not done, and throws its error, if the thread is interrupted. */
+    static void cancelIfInterrupted(CompletableFuture<?> future, BooleanSupplier isOverloaded) {
+        if (!future.isDone() && Thread.currentThread().isInterrupted()) {
+            var cancelled = isOverloaded.getAsBoolean()
+                    ? new WardlockException("cancelled", INTERRUPTED, new Interrupt())
+                    : WardlockException.of("cancelled", INTERRUPTED, new Interrupt());
+            if (future.completeExceptionally(cancelled)) {
+                throw cancelled;
+            }
+        }
     }
 
     /** Waits for the result, even if the thread is interrupted. */
@@ -40,18 +68,15 @@ final class Futures {
     }
 
     /**
-     * Waits for a step that also finishes in the background, and returns whether it has. An interrupt shortens the
-     * wait, and stays in the thread's status.
+     * Waits up to {@code nanos} for a step that also finishes in the background, and returns whether it has. An
+     * interrupt shortens the wait, and stays in the thread's status.
      */
-    static boolean awaitCleanUp(CompletableFuture<?> step, boolean isHurried) {
-        if (!isHurried) {
-            try {
-                return Blocking.await(step, Call.GIVE_UP.toNanos());
-            } catch (InterruptedException e) {
-                Thread.currentThread().interrupt();
-            }
+    static boolean awaitCleanUp(CompletableFuture<?> step, long nanos, boolean isHurried) {
+        if (!isHurried && Blocking.park(step, nanos)) {
+            return true;
         }
-        return Blocking.awaitUninterruptibly(step, GRACE.toNanos());
+        boolean hasGivenUp = isHurried || Thread.currentThread().isInterrupted();
+        return hasGivenUp && Blocking.awaitUninterruptibly(step, GRACE.toNanos());
     }
 
     static CompletableFuture<Void> all(Stream<? extends CompletableFuture<?>> futures) {
@@ -61,6 +86,6 @@ final class Futures {
     /** Restores the thread's interrupt status, and returns the error for it. */
     static WardlockException interrupted(InterruptedException cause) {
         Thread.currentThread().interrupt();
-        return WardlockException.of("cancelled", "the thread was interrupted", cause);
+        return WardlockException.of("cancelled", INTERRUPTED, cause);
     }
 }

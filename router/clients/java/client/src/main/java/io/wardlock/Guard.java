@@ -46,6 +46,8 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     /** The release, once it has begun, and the reason for a loss before it. */
     private CompletableFuture<Void> release;
     private String lossBeforeRelease;
+    /** Completes when {@link #close} has waited long enough. An alarm costs less than a virtual thread's timeout. */
+    private final CompletableFuture<Void> closed = new CompletableFuture<>();
 
     // These belong to the loop.
     private final List<Call> changes = new ArrayList<>();
@@ -164,7 +166,8 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
             }
             released = beginRelease();
         }
-        if (Futures.awaitCleanUp(released, isHurried)) {
+        Futures.awaitCleanUp(closed, Long.MAX_VALUE, isHurried);
+        if (released.isDone()) {
             Futures.join(released);
         }
         throwIfLost();
@@ -403,6 +406,8 @@ public abstract sealed class Guard implements AutoCloseable permits HeldLock, He
     }
 
     private void finishRelease(CompletableFuture<Void> released) {
+        session.loop.unlessDone(released, Moment.in(Call.GIVE_UP), () -> closed.complete(null));
+        released.handle((_, _) -> closed.complete(null));
         reportLoss();
         var loss = loss();
         var sent = cleanUp();

@@ -165,7 +165,7 @@ final class GuardedRun<G extends Guard> extends LossListener {
     }
 
     private void release(boolean isHurried) {
-        if (beforeRelease != null && !Futures.awaitCleanUp(beforeRelease, isHurried)) {
+        if (beforeRelease != null && !Futures.awaitCleanUp(beforeRelease, Call.GIVE_UP.toNanos(), isHurried)) {
             beforeRelease.whenComplete((value, error) -> releaseLater());
             guard.throwIfLost();
             return;

@@ -9,20 +9,15 @@ import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
 import com.google.gson.Strictness;
 import com.google.gson.stream.JsonReader;
-import com.google.gson.stream.JsonWriter;
 import java.io.IOException;
 import java.io.StringReader;
-import java.io.StringWriter;
-import java.io.UncheckedIOException;
 import java.math.BigDecimal;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
-import java.util.Iterator;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -37,9 +32,9 @@ import java.util.stream.Collectors;
  * choose the version of Gson, so this needs only what 2.8.9 has.
  */
 final class Json {
-    private static final String VALUE_FIELD = "\"value\":";
     /** The only field of an object that stands for a value that is not parsed. No other document has this name. */
-    private static final String UNPARSED = UUID.randomUUID().toString();
+    static final String UNPARSED = UUID.randomUUID().toString();
+    private static final String VALUE_FIELD = "\"value\":";
     /** The offset and the length of an attached value. */
     private static final Pattern PLACE = Pattern.compile("\\[\\d{1,9},\\d{1,9}]");
     private static final int NODE_BYTES = 64;
@@ -49,13 +44,18 @@ final class Json {
 
     /** Builds an object from alternating names and values. Null values are left out. */
     static JsonObject object(Object... fields) {
-        return with(new JsonObject(), fields);
+        return add(new JsonObject(), fields);
     }
 
     /** Returns a copy of an object with further fields. */
     static JsonObject with(JsonObject base, Object... fields) {
         var object = new JsonObject();
         base.entrySet().forEach(field -> object.add(field.getKey(), field.getValue()));
+        return add(object, fields);
+    }
+
+    /** Like {@link #with}, but changes the object itself. */
+    static JsonObject add(JsonObject object, Object... fields) {
         for (int i = 0; i < fields.length; i += 2) {
             if (fields[i + 1] != null) {
                 object.add((String) fields[i], element(fields[i + 1]));
@@ -100,15 +100,19 @@ final class Json {
     }
 
     /**
-     * Hides stored JSON values from the parser; {@link #text} restores them. Only {@link Wardlock#call} reads them
+     * Hides stored JSON values from the parser; {@link JsonText} restores them. Only {@link Wardlock#call} reads them
      * in that form. Gson fails on deep nesting and on some long numbers, which would make a whole message unreadable.
      */
     private static String quoteValues(String text) {
+        int at = text.indexOf(VALUE_FIELD);
+        if (at < 0) {
+            return text;
+        }
         var out = new StringBuilder();
         var place = PLACE.matcher(text);
         int copied = 0;
         int end = 0;
-        for (int at = text.indexOf(VALUE_FIELD); at >= 0; at = text.indexOf(VALUE_FIELD, end)) {
+        for (; at >= 0; at = text.indexOf(VALUE_FIELD, end)) {
             end = at + VALUE_FIELD.length();
             while (text.charAt(end) <= ' ') {
                 end++;
@@ -164,49 +168,6 @@ final class Json {
         }
     }
 
-    /** Writes a document. Unlike its {@code toString}, this restores stored values, and has no limit of depth. */
-    static String text(JsonElement document) {
-        var text = new StringWriter(256);
-        var out = new JsonWriter(text);
-        var open = new ArrayDeque<Nested>();
-        try {
-            begin(document, out, open);
-            while (!open.isEmpty()) {
-                if (open.peek().rest().hasNext()) {
-                    begin(open.peek().rest().next(), out, open);
-                } else if (open.pop().isArray()) {
-                    out.endArray();
-                } else {
-                    out.endObject();
-                }
-            }
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
-        return text.toString();
-    }
-
-    private record Nested(boolean isArray, Iterator<?> rest) {
-    }
-
-    private static void begin(Object item, JsonWriter out, ArrayDeque<Nested> open) throws IOException {
-        if (item instanceof Map.Entry<?, ?> field) {
-            begin(field.getValue(), out.name((String) field.getKey()), open);
-        } else if (item instanceof JsonArray array) {
-            out.beginArray();
-            open.push(new Nested(true, array.iterator()));
-        } else if (item instanceof JsonObject object && object.has(UNPARSED)) {
-            out.jsonValue(string(object, UNPARSED));
-        } else if (item instanceof JsonObject object) {
-            out.beginObject();
-            open.push(new Nested(false, object.entrySet().iterator()));
-        } else if (item instanceof JsonPrimitive value && value.isString()) {
-            out.value(value.getAsString());
-        } else {
-            out.jsonValue(item instanceof JsonPrimitive value ? value.getAsString() : "null");
-        }
-    }
-
     /** Returns a field, or null if it is absent or null. */
     static String string(JsonObject object, String name) {
         return object.get(name) instanceof JsonPrimitive value ? value.getAsString() : null;
@@ -243,7 +204,7 @@ final class Json {
     static Optional<String> field(JsonObject object, String name) {
         return Optional.ofNullable(object.get(name))
                 .filter(value -> !value.isJsonNull())
-                .map(value -> value.isJsonPrimitive() ? value.getAsString() : text(value));
+                .map(value -> value.isJsonPrimitive() ? value.getAsString() : JsonText.of(value));
     }
 
     static <E extends Enum<E>> E constant(JsonObject object, String name, Class<E> type) {
@@ -282,8 +243,21 @@ final class Json {
     /** Escapes a name for a path or a query. */
     static String escape(String name) {
         // Unescaped, /leader/election/resign would be a campaign in the election "resign".
-        return name.equals("election")
-                ? "%65lection"
+        if (name.equals("election")) {
+            return "%65lection";
+        }
+        return isPlain(name) ? name.replace("/", "%2F")
                 : URLEncoder.encode(name, StandardCharsets.UTF_8).replace("+", "%20");
+    }
+
+    /** Returns whether only the slashes of a name need an escape. The JDK's encoder takes many times as long. */
+    private static boolean isPlain(String name) {
+        for (int i = 0; i < name.length(); i++) {
+            char c = name.charAt(i);
+            if (!(c >= 'a' && c <= 'z' || c >= '-' && c <= '9' || c >= 'A' && c <= 'Z' || c == '_')) {
+                return false;
+            }
+        }
+        return true;
     }
 }

@@ -188,7 +188,6 @@ final class Link implements Connection.Listener {
         leaveAt = connectedAt.plus(Call.GIVE_UP);
         hasServed = false;
         opened.runTasksOf(loop);
-        transport.outbox.onConnected();
         loop.reporter.emit(() -> new ClientEvent.Connected(opened.toString()));
     }
 

@@ -109,10 +109,10 @@ final class LiveSession {
         return jeopardyReported;
     }
 
-    /** Starts a numbered request. Until it is {@linkplain #settle settled}, the cluster keeps its result (rule 5). */
+    /** Numbers a new body. Until its call is {@linkplain #settle settled}, the cluster keeps the result (rule 5). */
     JsonObject number(JsonObject fields) {
         unsettled.add(++lastSeq);
-        return Json.with(fields, "seq", lastSeq, "low", unsettled.first());
+        return Json.add(fields, "seq", lastSeq, "low", unsettled.first());
     }
 
     void settle(Call call) {

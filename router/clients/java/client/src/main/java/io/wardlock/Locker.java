@@ -217,7 +217,8 @@ public abstract sealed class Locker permits Wardlock, Session {
      * <p>The job is skipped while another run holds the lock, and until {@code atLeast} has passed since the last run
      * began, even if that run has failed or its process has exited. Choose {@code atLeast} a little shorter than the
      * job's period. The cluster records whether the job has thrown, so one that stops early must throw. Access rules
-     * must also allow the lock {@code NAME:once}.
+     * must also allow the lock {@code NAME:once}. Java drops the result of this lambda, so for a job that starts a
+     * future, call {@link #onceWithFuture(String, Duration, Work)}.
      *
      * <p>While another host is about to run the job, this waits, and takes the job over if that host ends first. In the
      * same way, it leaves the job to the other hosts after an interrupt or a close before the job begins.
@@ -236,6 +237,23 @@ public abstract sealed class Locker permits Wardlock, Session {
             throws E {
         Objects.requireNonNull(atMost, "atMost");
         return new Job(this, name).run(atLeast, atMost, Objects.requireNonNull(job, "job"));
+    }
+
+    /**
+     * Like {@link #once(String, Duration, Action)}, for a job that returns a {@code Future} or a
+     * {@code CompletionStage}. This holds the lock and waits until that completes, even after an interrupt, so let the
+     * job watch {@link Guard#lost()}. If the future fails, the run is recorded as failed, and this throws its
+     * exception. A checked one is the cause of a {@link java.util.concurrent.CompletionException}.
+     */
+    public final <E extends Exception> boolean onceWithFuture(String name, Duration atLeast, Work<HeldLock, ?, E> job)
+            throws E {
+        return once(name, atLeast, Deferred.joining(Objects.requireNonNull(job, "job")));
+    }
+
+    /** Like {@link #onceWithFuture(String, Duration, Work)}, but the lock is lost after {@code atMost}. */
+    public final <E extends Exception> boolean onceWithFuture(
+            String name, Duration atLeast, Duration atMost, Work<HeldLock, ?, E> job) throws E {
+        return once(name, atLeast, atMost, Deferred.joining(Objects.requireNonNull(job, "job")));
     }
 
     /** Deletes the record of a job, so that it is due at once. That needs the right to break {@code NAME:once}. */
@@ -259,7 +277,7 @@ public abstract sealed class Locker permits Wardlock, Session {
             throw selfWait;
         }
         // The future stays private, so the loop may complete it. That saves a switch of threads.
-        return Futures.await(new Acquisition<>(pool(), claim, Runnable::run).begin());
+        return new Acquisition<>(pool(), claim, Runnable::run).await();
     }
 
     private <G extends Guard> CompletableFuture<G> acquireAsync(Claim<G> claim) {

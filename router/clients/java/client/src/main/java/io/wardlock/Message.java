@@ -53,7 +53,7 @@ final class Message {
 
     /** Adds a small item, which has these names and values. */
     void addNotice(Object... fields) {
-        add(Json.text(Json.object(fields)), List.of());
+        add(JsonText.ofFields(fields), List.of());
     }
 
     Frame toFrame() {

@@ -3,8 +3,10 @@ package io.wardlock;
 import java.time.Duration;
 import java.util.EnumMap;
 import java.util.LinkedHashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.BooleanSupplier;
 
 /**
  * Decides which call is sent next, so that a burst neither exceeds the limits of a socket nor delays calls of another
@@ -29,6 +31,7 @@ final class Outbox {
         }
     }
 
+    private static final List<Lane> LANES = List.of(Lane.values());
     /** After this time, a call that may wait is taken to be in its queue, where it causes no more work. */
     private static final Duration TIME_TO_QUEUE = Duration.ofMillis(200);
     /** After this time any other call makes room, too, because only its shard may be down. */
@@ -41,24 +44,39 @@ final class Outbox {
     private final Loop loop;
     private final Loop.Alarm pollAlarm;
     private final Map<Lane, Window> windows = new EnumMap<>(Lane.class);
+    private final Map<Lane, Intake> intakes = new EnumMap<>(Lane.class);
     private final Set<Runnable> overflow = new LinkedHashSet<>();
     private int waits;
 
-    Outbox(Loop loop, Overload overload) {
+    Outbox(Loop loop, BooleanSupplier isConnected) {
         this.loop = loop;
         this.pollAlarm = loop.alarm(() -> wake(MAX_POLLS));
-        for (var lane : Lane.values()) {
-            // The client's own calls are never shed, so their windows have a state that never says so.
-            windows.put(lane, new Window(lane.isSheddable() ? overload : new Overload()));
+        for (var lane : LANES) {
+            var window = new Window();
+            windows.put(lane, window);
+            if (lane.isSheddable()) {
+                intakes.put(lane, new Intake(loop, window, isConnected));
+            }
         }
     }
 
     Window windowOf(Call call) {
-        return windows.get(call.lane);
+        return windowOf(call.lane);
     }
 
-    void onConnected() {
-        windows.values().forEach(Window::onConnected);
+    Window windowOf(Lane lane) {
+        return windows.get(lane);
+    }
+
+    /** Queues a call of the application, or returns false if it has too little time. Any thread may call this. */
+    boolean offer(Lane lane, Intake.Entry entry) {
+        return intakes.get(lane).offer(entry);
+    }
+
+    /** Lets calls of the application take the places that have become free. */
+    void resumeIntakes() {
+        intakes.get(Lane.SHORT).resume();
+        intakes.get(Lane.WAIT).resume();
     }
 
     void onOpened(Call call) {
@@ -75,7 +93,7 @@ final class Outbox {
 
     /** Returns the next call that may be sent, or null. */
     Call peek(boolean congested) {
-        for (var lane : windows.keySet()) {
+        for (var lane : LANES) {
             var window = windows.get(lane);
             var next = window.next();
             if (next != null && (lane == Lane.URGENT || !congested && !window.isFull())) {

@@ -1,75 +1,53 @@
 package io.wardlock;
 
 import java.time.Duration;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * Knows whether the client has more calls than it can get answered in time. It is thread-safe.
+ * Knows whether one {@link Outbox.Lane} has more calls than it can get answered in time. It is thread-safe.
  *
  * <p>In an overload, a plain queue serves each call just as its time runs out. So for a second after a call has waited
- * too long, or its caller has given up in a queue, the client <em>sheds</em> load. The {@link Intake} and the
- * {@link Window} then serve the newest call first, and a call with a short time limit fails without joining them.
+ * too long, or its caller has given up in the queue, the lane <em>sheds</em> load. Its {@link Intake} then serves the
+ * newest call first and refuses those with little time, and its {@link Window} shrinks until answers come in time.
  */
 final class Overload {
-    private static final int MAX_BACKLOG = 256;
-    /** A call that is cancelled sooner has not suffered from the queue. */
-    private static final long MIN_CANCEL_AGE_NANOS = Duration.ofMillis(20).toNanos();
     private static final long SHED_NANOS = Duration.ofSeconds(1).toNanos();
-    /** The oldest call still gets one in so many places, so that a call without a deadline cannot starve. */
-    private static final int PLACES_PER_OLDEST = 16;
+    /** Callers that retry at once look like an overload, so only a pause of the refusals shows that it is over. */
+    private static final long MAX_PROLONGED_NANOS = Duration.ofSeconds(3).toNanos();
+    /** A smaller target would leave the cluster idle. */
+    private static final long MIN_TARGET_NANOS = Duration.ofMillis(20).toNanos();
 
-    /** The number of calls that wait in the intake or for a place in a window. */
-    final AtomicInteger backlog = new AtomicInteger();
     private volatile long shedUntil = System.nanoTime();
-    private volatile long targetNanos;
+    private volatile long lastSignAt;
+    private volatile long patienceNanos;
 
+    /** Returns the error of a refused call. It has no stack trace, which would cost more than the rest of the call. */
     static WardlockException error() {
-        var message = "the client is overloaded: it has more calls than it can get answered in time";
-        return WardlockException.of("unavailable", message, null);
+        return new UnavailableException("the client is overloaded: it has more calls than it can get answered in time");
     }
 
     boolean isShedding() {
         return System.nanoTime() - shedUntil < 0;
     }
 
-    boolean isCrowded() {
-        return backlog.get() > MAX_BACKLOG;
+    /** Sheds load for another second, for the sake of callers who have this much time. */
+    void shed(long callersNanos) {
+        patienceNanos = callersNanos;
+        lastSignAt = System.nanoTime();
+        shedUntil = lastSignAt + SHED_NANOS;
     }
 
-    /** Returns whether a new call with this time limit fails at once. */
-    boolean refuses(long limitNanos) {
-        return isCrowded() && limitNanos < Call.GIVE_UP.toNanos() && isShedding();
+    /** Goes on shedding for a while, because only the refusals keep the queue short. */
+    void onRefused() {
+        shedUntil = lastSignAt + Math.min(System.nanoTime() - lastSignAt + SHED_NANOS, MAX_PROLONGED_NANOS);
     }
 
-    /** Returns whether the place with this number goes to the newest call of a queue. */
-    boolean prefersNewest(long place) {
-        return place % PLACES_PER_OLDEST != 0 && isShedding();
+    /** Returns the time that the callers have for whom it sheds load. */
+    long patienceNanos() {
+        return patienceNanos;
     }
 
-    /** Returns the time in which an answer should come while the client sheds load. */
+    /** Returns the time in which an answer should come. A caller also needs time for the queue, work and release. */
     long targetNanos() {
-        return targetNanos;
-    }
-
-    /** Notes that a caller has given up in a long queue. That is the only sign of a deadline which interrupts. */
-    void onCancelled(long waitedNanos) {
-        if (waitedNanos >= MIN_CANCEL_AGE_NANOS) {
-            shed(waitedNanos);
-        }
-    }
-
-    /** Notes the time that a call with this limit has spent, or would spend, in a long queue. */
-    void onWaited(long waitedNanos, long limitNanos) {
-        if (waitedNanos > limitNanos / 4) {
-            shed(limitNanos / 4);
-        } else if (waitedNanos > targetNanos && isShedding()) {
-            shedUntil = System.nanoTime() + SHED_NANOS;
-        }
-    }
-
-    private void shed(long patienceNanos) {
-        // Two thirds of the callers' time remain for their work.
-        targetNanos = patienceNanos / 3;
-        shedUntil = System.nanoTime() + SHED_NANOS;
+        return Math.max(patienceNanos / 4, MIN_TARGET_NANOS);
     }
 }

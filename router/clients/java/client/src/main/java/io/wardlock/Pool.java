@@ -94,7 +94,8 @@ final class Pool {
      * a pooled session takes only one for each root.
      */
     List<Claim.Key> keysOf(Claim<?> claim) {
-        return explicit ? claim.keys() : Stream.concat(claim.keys().stream(), claim.roots()).toList();
+        var keys = claim.keys();
+        return explicit || !claim.isInHierarchy() ? keys : Stream.concat(keys.stream(), claim.roots()).toList();
     }
 
     /** Returns the place of a new acquisition among those with its priority. */

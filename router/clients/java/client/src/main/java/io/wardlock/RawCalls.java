@@ -39,6 +39,11 @@ final class RawCalls {
         return method.equals("GET") ? call : call.keyed();
     }
 
+    /** Returns whether a call gives up a lock, a leadership or a wait. */
+    static boolean isRelease(Call call) {
+        return RELEASE.matcher(call.path).matches() || call.body != null && call.body.has("cancel");
+    }
+
     void send(Call call) {
         // A grant that another acquire of its session has seen as "already-held" can no longer be cancelled.
         call.after = cleanups.get(call.path);

@@ -114,12 +114,12 @@ public final class Transaction {
     }
 
     private Transaction compare(String path, JsonObject fields) {
-        comparisons.add(Json.with(fields, "path", Objects.requireNonNull(path, "path")));
+        comparisons.add(Json.add(fields, "path", Objects.requireNonNull(path, "path")));
         return this;
     }
 
     private Transaction add(String operation, String path, JsonObject fields) {
-        branch.add(Json.with(fields, "op", operation, "path", Objects.requireNonNull(path, "path")));
+        branch.add(Json.add(fields, "op", operation, "path", Objects.requireNonNull(path, "path")));
         return this;
     }
 }

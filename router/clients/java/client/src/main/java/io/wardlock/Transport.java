@@ -28,8 +28,6 @@ final class Transport {
     private static final Duration REPORT_DELAY = Duration.ofMillis(500);
     private static final int MAX_REPORTED = 1_000_000;
 
-    final Overload overload = new Overload();
-    final Intake intake;
     final Outbox outbox;
     final Dialer dialer;
     private final Loop loop;
@@ -51,8 +49,7 @@ final class Transport {
     Transport(Loop loop, Dialer dialer) {
         this.loop = loop;
         this.dialer = dialer;
-        this.intake = new Intake(loop, overload);
-        this.outbox = new Outbox(loop, overload);
+        this.outbox = new Outbox(loop, this::isConnected);
         this.link = new Link(loop, dialer, this);
         this.reportAlarm = loop.alarm(() -> {
             isReportDue = true;
@@ -62,32 +59,35 @@ final class Transport {
 
     /** Has the loop run {@code start} for a call of the application, unless that is shed. Any thread may call this. */
     void admit(Call call, Runnable start) {
-        Runnable refuse = () -> call.result.completeExceptionally(Overload.error());
         if (!call.mayBeShed()) {
             loop.execute(start);
-        } else if (overload.refuses(call.limitNanos)) {
-            refuse.run();
-        } else {
-            intake.add(call.result, call.limitNanos, start, refuse);
+            return;
+        }
+        var entry = new Intake.Entry(call.result, call.limitNanos, call.limitNanos) {
+            @Override
+            void start() {
+                start.run();
+            }
+
+            @Override
+            void refuse() {
+                call.result.completeExceptionally(Overload.error());
+            }
+        };
+        if (!outbox.offer(call.lane, entry)) {
+            entry.refuse();
         }
     }
 
     CompletableFuture<JsonObject> send(Call call) {
         if (closed) {
             call.result.completeExceptionally(WardlockException.closed());
-        } else if (call.mayBeShed() && outbox.windowOf(call).isTooSlowFor(call)) {
-            call.result.completeExceptionally(Overload.error());
         } else if (!call.result.isDone()) {
             open.add(call);
             outbox.onOpened(call);
             call.alarm = loop.alarm(() -> review(call));
             call.alarm.ringBy(call.deadline);
-            loop.whenDone(call.result, (response, error) -> {
-                if (open.contains(call)) {
-                    outbox.windowOf(call).onCancelled(call);
-                    forget(call);
-                }
-            });
+            loop.whenDone(call.result, (response, error) -> forget(call));
             if (call.after == null) {
                 enqueue(call);
             } else {
@@ -206,6 +206,7 @@ final class Transport {
 
     /** Connects or writes, if there is a reason to. */
     void pump() {
+        outbox.resumeIntakes();
         if (!isConnected()) {
             if (!open.isEmpty()) {
                 link.connect();
@@ -255,8 +256,6 @@ final class Transport {
     private void attempt(Call call, Moment now, Message message) {
         if (call.mayOutliveKey()) {
             timeOut(call);
-        } else if (call.mayBeShed() && outbox.windowOf(call).hasDelayed(call)) {
-            fail(call, Overload.error());
         } else if (message.add(
                 call.attempt(link.nextId(), now), Objects.requireNonNullElse(call.attached, List.of()))) {
             inFlight.put(call.id, call);

@@ -10,4 +10,9 @@ public final class UnavailableException extends WardlockException {
     UnavailableException(String code, String message, String problem, Throwable cause) {
         super(code, message, problem, cause);
     }
+
+    /** Creates one without a stack trace. */
+    UnavailableException(String message) {
+        super("unavailable", message, null);
+    }
 }

@@ -3,12 +3,18 @@ package io.wardlock;
 import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 
 /** Follows the values under a prefix. The gateway makes sure that each update leads to whole transactions. */
 record ValueFollower(Feed feed, Duration loadTimeout) implements Follower<Config.Entry> {
     @Override
     public Change<Config.Entry> load() {
         return change(feed.first(loadTimeout));
+    }
+
+    @Override
+    public CompletableFuture<Void> news() {
+        return feed.news();
     }
 
     @Override

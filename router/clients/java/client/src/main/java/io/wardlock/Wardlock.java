@@ -151,9 +151,13 @@ public final class Wardlock extends Locker implements AutoCloseable {
     /** Like {@link #call(String, String, String)}, with a time limit in place of the client's timeout. */
     public String call(String method, String path, String body, Duration limit) {
         var call = RawCalls.create(method, path, body, checkTimeout(limit));
-        // It may be a release, which must reach the loop even in an overload.
-        loop.execute(starter(call, rawCalls::send));
-        return Json.text(Futures.await(call.result));
+        if (RawCalls.isRelease(call)) {
+            // A release must reach the loop even in an overload.
+            loop.execute(starter(call, rawCalls::send));
+        } else {
+            transport.admit(call, starter(call, rawCalls::send));
+        }
+        return JsonText.of(Futures.await(call.result));
     }
 
     /**

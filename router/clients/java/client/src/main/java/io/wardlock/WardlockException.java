@@ -16,11 +16,21 @@ public sealed class WardlockException extends RuntimeException
     private final String code;
     /** The problem document as text, which keeps the exception serializable. */
     private final String problem;
+    private final boolean isTraced;
 
     WardlockException(String code, String message, String problem, Throwable cause) {
         super(message, cause);
         this.code = code;
         this.problem = problem;
+        this.isTraced = true;
+    }
+
+    /** Creates one without a stack trace. */
+    WardlockException(String code, String message, Throwable cause) {
+        super(message, cause, true, false);
+        this.code = code;
+        this.problem = "{}";
+        this.isTraced = false;
     }
 
     /**
@@ -53,7 +63,7 @@ public sealed class WardlockException extends RuntimeException
         var code = Objects.requireNonNullElse(Json.string(problem, "code"), "internal");
         var title = Objects.requireNonNullElse(Json.string(problem, "title"), code);
         var detail = Json.string(problem, "detail");
-        return create(code, detail == null ? title : title + ": " + detail, Json.text(problem), null);
+        return create(code, detail == null ? title : title + ": " + detail, JsonText.of(problem), null);
     }
 
     static WardlockException closed() {
@@ -70,8 +80,9 @@ public sealed class WardlockException extends RuntimeException
         return error instanceof CompletionException || error instanceof ExecutionException ? error.getCause() : error;
     }
 
+    /** Returns it with the stack trace of the current thread, if it has one at all. */
     WardlockException copy() {
-        return withCode(code);
+        return isTraced ? withCode(code) : this;
     }
 
     WardlockException withCode(String newCode) {

@@ -1,63 +1,88 @@
 package io.wardlock;
 
 import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
+import java.util.Queue;
 import java.util.SequencedSet;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * Limits the calls of one {@link Outbox.Lane} that the gateway works on, and queues the others. It turns away a call
- * whose time limit it cannot keep, and in an {@link Overload} it shrinks until answers come in time. It belongs to the
- * loop.
+ * Limits the calls of one {@link Outbox.Lane} that the gateway works on, and queues the others. In an {@link Overload}
+ * it shrinks until answers come in time. It belongs to the loop.
  */
 final class Window {
+    /** A place that is kept for work before or after a call. It lapses after a short time. */
+    final class Reservation {
+        private final long end = System.nanoTime() + MAX_RESERVATION_NANOS;
+        private final AtomicBoolean isOver = new AtomicBoolean();
+
+        /** Frees the place. Any thread may call this, also twice. */
+        void release() {
+            if (isOver.compareAndSet(false, true)) {
+                reserved.decrementAndGet();
+            }
+        }
+
+        private boolean hasEnded() {
+            return isOver.get() || System.nanoTime() - end > 0;
+        }
+    }
+
     private static final int MAX_SIZE = 512;
     private static final int MIN_SIZE = 64;
+    /** The changes of the size with each answer. They show only a round trip later, so larger ones would overshoot. */
+    private static final double GROWTH = 0.125;
+    private static final double SHRINKAGE = 0.25;
+    private static final long MAX_RESERVATION_NANOS = Duration.ofMillis(200).toNanos();
+    /** A lane whose last success is older is stalled, or its calls wait for busy locks. */
+    private static final long MAX_GAP_NANOS = Duration.ofMillis(100).toNanos();
 
-    private final Overload overload;
+    final Overload overload = new Overload();
     private final SequencedSet<Call> queue = new LinkedHashSet<>();
     private final Set<Call> active = new HashSet<>();
-    private long lastFullAt = System.nanoTime();
-    private long places;
-    /** The size while the client sheds load. */
-    private int shedSize = MAX_SIZE;
-
-    Window(Overload overload) {
-        this.overload = overload;
-    }
+    private final Queue<Reservation> reservations = new ArrayDeque<>();
+    private final AtomicInteger reserved = new AtomicInteger();
+    /** The size while the lane sheds load. */
+    private double shedSize = MAX_SIZE;
+    private volatile long movingUntil = System.nanoTime();
 
     void add(Call call) {
         active.remove(call);
-        if (queue.add(call)) {
-            call.queuedAt = System.nanoTime();
-            overload.backlog.incrementAndGet();
-        }
+        queue.add(call);
     }
 
     /** Returns the call that gets the next place, or null. */
     Call next() {
-        if (queue.isEmpty()) {
-            return null;
-        }
-        return overload.prefersNewest(places) ? queue.getLast() : queue.getFirst();
+        return queue.isEmpty() ? null : queue.getFirst();
     }
 
     boolean isFull() {
-        boolean isFull = active.size() >= MAX_SIZE || active.size() >= shedSize && overload.isShedding();
-        if (isFull) {
-            lastFullAt = System.nanoTime();
+        return isFullWith(active.size());
+    }
+
+    /** Returns whether one more call would get a place at once. */
+    boolean hasRoom() {
+        while (!reservations.isEmpty() && reservations.peek().hasEnded()) {
+            reservations.remove().release();
         }
-        return isFull;
+        return !isFullWith(active.size() + queue.size() + reserved.get());
+    }
+
+    /** Keeps a place from new calls, so that they wait in the {@link Intake}, where giving up costs nothing. */
+    Reservation reserve() {
+        var reservation = new Reservation();
+        reservations.add(reservation);
+        reserved.incrementAndGet();
+        return reservation;
     }
 
     void activate(Call call) {
-        if (wasHeldBack(call) && call.mayBeShed()) {
-            overload.onWaited(waited(call), call.limitNanos);
-        }
-        dequeue(call);
+        queue.remove(call);
         active.add(call);
-        places++;
     }
 
     void deactivate(Call call) {
@@ -65,51 +90,26 @@ final class Window {
     }
 
     void remove(Call call) {
-        dequeue(call);
+        queue.remove(call);
         active.remove(call);
     }
 
-    /** Returns whether a new call would spend too much of its time limit in the queue. */
-    boolean isTooSlowFor(Call call) {
-        return !queue.isEmpty() && isFull() && !overload.isShedding() && waited(queue.getFirst()) > call.limitNanos / 4;
-    }
-
-    /** Returns whether a call has waited so long for a place that its answer would probably come too late. */
-    boolean hasDelayed(Call call) {
-        return wasHeldBack(call) && waited(call) > call.limitNanos / 2;
-    }
-
-    /** Restarts the waits, because the time to connect says nothing about the load. */
-    void onConnected() {
-        long now = System.nanoTime();
-        queue.forEach(call -> call.queuedAt = now);
-    }
-
-    void onCancelled(Call call) {
-        if (call.mayBeShed() && queue.contains(call) && isFull()) {
-            overload.onCancelled(waited(call));
-        }
+    /** Returns whether its calls are succeeding. Any thread may call this. */
+    boolean isMoving() {
+        return System.nanoTime() - movingUntil < 0;
     }
 
     void onSucceeded(Call call, Answer answer) {
+        long now = System.nanoTime();
+        movingUntil = now + MAX_GAP_NANOS;
         if (overload.isShedding()) {
             long lockWait = Duration.ofMillis(Json.number(answer.body(), "waitedMs")).toNanos();
-            boolean isLate = System.nanoTime() - call.lastSent.nanos() - lockWait > overload.targetNanos();
-            shedSize = Math.clamp(shedSize + (isLate ? -1 : 1), MIN_SIZE, MAX_SIZE);
+            boolean isLate = now - call.lastSent.nanos() - lockWait > overload.targetNanos();
+            shedSize = Math.clamp(shedSize + (isLate ? -SHRINKAGE : GROWTH), MIN_SIZE, MAX_SIZE);
         }
     }
 
-    private void dequeue(Call call) {
-        if (queue.remove(call)) {
-            overload.backlog.decrementAndGet();
-        }
-    }
-
-    private boolean wasHeldBack(Call call) {
-        return lastFullAt - call.queuedAt > 0;
-    }
-
-    private static long waited(Call call) {
-        return System.nanoTime() - call.queuedAt;
+    private boolean isFullWith(int calls) {
+        return calls >= MAX_SIZE || calls >= shedSize && overload.isShedding();
     }
 }

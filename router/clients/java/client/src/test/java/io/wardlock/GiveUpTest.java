@@ -2,6 +2,7 @@ package io.wardlock;
 
 import static io.wardlock.ClusterTest.assertFails;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonObject;
@@ -30,6 +31,16 @@ class GiveUpTest {
         lock.cancel(false);
         assertEquals(Json.object("id", acquire.get("id"), "abandon", true), gateway.take());
         assertTrue(Json.flag(gateway.take().getAsJsonObject("body"), "cancel"));
+    }
+
+    @Test
+    void aThreadThatIsInterruptedAlreadySendsNothing() {
+        Thread.currentThread().interrupt();
+        var error = assertFails("cancelled", () -> client.lock("a"));
+        assertTrue(Thread.interrupted());
+        assertInstanceOf(InterruptedException.class, error.getCause());
+        client.read("/livez");
+        assertEquals("/livez", Json.string(gateway.take(), "path"));
     }
 
     @Test

@@ -1,93 +1,152 @@
 package io.wardlock;
 
+import static io.wardlock.ClusterTest.assertFails;
+import static io.wardlock.ClusterTest.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/** Calls that cannot be served in time. The tests date their calls back, and so need not wait. */
+/** Calls that cannot be served in time. Each test begins with a full window. */
 class OverloadTest {
-    private final Overload overload = new Overload();
-    private final Window window = new Window(overload);
+    private static final Duration LONG = Duration.ofHours(1);
+    private static final Duration SHORT = Duration.ofMillis(200);
 
-    @Test
-    void aFullWindowTurnsAwayOnlyTheCallsThatItWouldDelayTooMuch() {
-        var oldest = queue(Duration.ofMinutes(3));
-        assertFalse(window.isTooSlowFor(call(Duration.ofMinutes(1))));
-        fill();
-        assertTrue(window.isTooSlowFor(call(Duration.ofMinutes(10))));
-        assertFalse(window.isTooSlowFor(call(Duration.ofMinutes(20))));
-        assertTrue(window.hasDelayed(oldest));
-        window.onConnected();
-        assertFalse(window.hasDelayed(oldest));
-    }
+    private final Loop loop = new Loop(null, null);
+    private final Window window = new Window();
+    private volatile boolean isConnected = true;
+    private final Intake intake = new Intake(loop, window, () -> isConnected);
+    private final BlockingQueue<CompletableFuture<Void>> started = new LinkedBlockingQueue<>();
+    private Call inFlight;
 
-    @Test
-    void afterACancelInTheQueueTheNewestCallGoesFirstAndTheOldestStillGetsItsTurn() {
-        fill();
-        var cancelled = queue(Duration.ofSeconds(2));
-        var oldest = queue(Duration.ofSeconds(1));
-        queue(Duration.ZERO);
-        var newest = queue(Duration.ZERO);
-        window.onCancelled(cancelled);
-        window.remove(cancelled);
-        assertSame(oldest, window.next());
-        window.activate(oldest);
-        assertSame(newest, window.next());
-    }
-
-    @Test
-    void aShortLimitIsRefusedOnlyWhileTheClientShedsAndItsBacklogIsLong() {
-        long second = Duration.ofSeconds(1).toNanos();
-        overload.backlog.set(1000);
-        assertFalse(overload.refuses(second));
-        overload.onWaited(second / 2, second);
-        assertTrue(overload.refuses(second));
-        assertFalse(overload.refuses(Moment.FOREVER.toNanos()));
-        overload.backlog.set(0);
-        assertFalse(overload.refuses(second));
-    }
-
-    @Test
-    void aLongIntakeRefusesTheCallsThatAreLateAndStartsAllOthers() {
-        var loop = new Loop(null, null);
-        var intake = new Intake(loop, overload);
-        var started = new ArrayList<Integer>();
-        var refused = new ArrayList<Integer>();
-        loop.takeTurn(() -> {
-            for (int i = 0; i < 1000; i++) {
-                int number = i;
-                intake.add(new CompletableFuture<>(), i == 0 ? 0 : Moment.FOREVER.toNanos(),
-                        () -> started.add(number), () -> refused.add(number));
-            }
-        });
-        CompletableFuture.runAsync(loop::close, loop).join();
-        assertEquals(List.of(0), refused);
-        assertEquals(List.of(1, 999, 998), started.subList(0, 3));
-        assertEquals(999, started.stream().distinct().count());
-        assertEquals(0, overload.backlog.get());
-    }
-
-    private void fill() {
+    @BeforeEach
+    void fillWindow() {
         while (!window.isFull()) {
-            window.activate(queue(Duration.ZERO));
+            takePlace();
         }
     }
 
-    private Call queue(Duration age) {
-        var call = call(Duration.ofMinutes(5));
-        window.add(call);
-        call.queuedAt -= age.toNanos();
-        return call;
+    @AfterEach
+    void closeLoop() {
+        loop.takeTurn(loop::close);
     }
 
-    private static Call call(Duration limit) {
-        return new Call("GET", "/config/a", null, limit);
+    @Test
+    void aCallStartsOnlyWhenItHasAPlace() throws InterruptedException {
+        var first = offer(LONG, LONG);
+        var second = offer(LONG, LONG);
+        freePlace();
+        assertSame(first, started.take());
+        assertFails("unavailable", () -> Futures.await(offer(SHORT, SHORT)));
+        assertTrue(started.isEmpty());
+        isConnected = false;
+        assertSame(second, started.take());
+    }
+
+    @Test
+    void aWaitCountsAsTheLimitOnlyWhileOtherCallsSucceed() throws InterruptedException {
+        var waiting = offer(LONG, SHORT);
+        Thread.sleep(SHORT);
+        assertFalse(waiting.isDone());
+        inFlight.lastSent = Moment.now();
+        await(() -> {
+            var answer = new Answer(1, 200, false, false, 0, Json.object(), List.of());
+            loop.takeTurn(() -> window.onSucceeded(inFlight, answer));
+            return waiting.isDone();
+        });
+        assertFails("unavailable", () -> Futures.await(waiting));
+    }
+
+    @Test
+    void aCancelInTheQueueMakesTheNewestCallGoFirst() throws InterruptedException {
+        var calls = Stream.generate(() -> offer(LONG, LONG)).limit(300).toList();
+        Thread.sleep(30);
+        loop.takeTurn(() -> {
+            calls.get(298).cancel(false);
+            freePlace();
+        });
+        // The sweep may have handed on the cancelled call first.
+        await(() -> started.stream().anyMatch(call -> !call.isDone()));
+        assertSame(calls.getLast(), started.stream().filter(call -> !call.isDone()).findFirst().orElseThrow());
+    }
+
+    @Test
+    void aCallWithoutADeadlineGetsItsTurnAmongNewerOnes() {
+        var oldest = offer(LONG, LONG);
+        await(() -> {
+            window.overload.shed(1);
+            offer(LONG, LONG);
+            offer(LONG, LONG);
+            freePlace();
+            return started.contains(oldest);
+        });
+    }
+
+    @Test
+    void aLongQueueThatShedsRefusesOnlyShortLimitsAtOnceAndWithoutAStackTrace() {
+        for (int i = 0; i < 300; i++) {
+            offer(LONG, LONG);
+        }
+        window.overload.shed(SHORT.toNanos());
+        var refused = offer(Duration.ofSeconds(4), LONG);
+        assertTrue(refused.isDone());
+        assertEquals(0, assertFails("unavailable", () -> Futures.await(refused)).getStackTrace().length);
+        assertFalse(offer(LONG, LONG).isDone());
+    }
+
+    @Test
+    void aReservationLapses() {
+        window.deactivate(inFlight);
+        window.reserve().release();
+        assertTrue(window.hasRoom());
+        await(() -> {
+            window.reserve();
+            return !window.hasRoom();
+        });
+        await(window::hasRoom);
+    }
+
+    private CompletableFuture<Void> offer(Duration limit, Duration wait) {
+        var result = new CompletableFuture<Void>();
+        var entry = new Intake.Entry(result, limit.toNanos(), wait.toNanos()) {
+            @Override
+            void start() {
+                if (!result.isDone()) {
+                    takePlace();
+                }
+                started.add(result);
+            }
+
+            @Override
+            void refuse() {
+                result.completeExceptionally(Overload.error());
+            }
+        };
+        if (!intake.offer(entry)) {
+            entry.refuse();
+        }
+        return result;
+    }
+
+    private void takePlace() {
+        inFlight = new Call("GET", "/config/a", null, LONG);
+        window.activate(inFlight);
+    }
+
+    private void freePlace() {
+        loop.takeTurn(() -> {
+            window.deactivate(inFlight);
+            intake.resume();
+        });
     }
 }

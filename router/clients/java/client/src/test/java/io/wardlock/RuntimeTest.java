@@ -80,6 +80,15 @@ class RuntimeTest extends ClusterTest {
     }
 
     @Test
+    void quietCachesNeedNoThreads() {
+        int before = Thread.activeCount();
+        for (int i = 0; i < 100; i++) {
+            client.config().cache(name + i);
+        }
+        await(() -> Thread.activeCount() < before + 50);
+    }
+
+    @Test
     void aStalledLogOrCallbackHidesNoLoss() throws IOException, InterruptedException, ExecutionException {
         var stall = new CompletableFuture<Boolean>();
         var log = Logger.getLogger("io.wardlock");

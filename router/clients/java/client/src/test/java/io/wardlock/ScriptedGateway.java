@@ -65,7 +65,7 @@ final class ScriptedGateway implements AutoCloseable {
     }
 
     private void send(JsonObject call, JsonObject answer, String attached) throws IOException {
-        var message = Json.text(Json.element(List.of(answer))) + (attached.isEmpty() ? "" : "\0" + attached);
+        var message = JsonText.of(Json.element(List.of(answer))) + (attached.isEmpty() ? "" : "\0" + attached);
         var payload = message.getBytes(StandardCharsets.UTF_8);
         var frame = ByteBuffer.allocate(10 + payload.length)
                 .put((byte) (attached.isEmpty() ? TEXT_FRAME : BINARY_FRAME)).put((byte) 127);

@@ -12,6 +12,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ForkJoinPool;
@@ -82,9 +83,35 @@ class WorkTest extends ClusterTest {
                     lock.check();
                 }
             }));
-            var job = client.call("GET", "/jobs/" + Json.escape(name + outcome), null);
-            assertEquals(outcome, Json.string(Json.parse(job).getAsJsonObject(), "outcome"));
+            assertEquals(outcome, outcomeOf(name + outcome));
         }
+    }
+
+    @Test
+    void aJobThatReturnsAFutureEndsLikeThat() {
+        var period = Duration.ofMinutes(1);
+        var later = CompletableFuture.delayedExecutor(50, TimeUnit.MILLISECONDS);
+        assertTrue(client.onceWithFuture(name, period, lock -> CompletableFuture.runAsync(lock::check, later)));
+        assertEquals("succeeded", outcomeOf(name));
+
+        assertThrows(ArithmeticException.class, () -> client.onceWithFuture(name + "/stage", period,
+                _ -> CompletableFuture.failedStage(new ArithmeticException())));
+        assertEquals("failed", outcomeOf(name + "/stage"));
+
+        var task = new FutureTask<>(() -> {
+            throw new IOException();
+        });
+        var failure = assertThrows(CompletionException.class, () -> client.onceWithFuture(name + "/task", period, _ -> {
+            later.execute(task);
+            return task;
+        }));
+        assertInstanceOf(IOException.class, failure.getCause());
+        assertEquals("failed", outcomeOf(name + "/task"));
+    }
+
+    private String outcomeOf(String job) {
+        var document = client.call("GET", "/jobs/" + Json.escape(job), null);
+        return Json.string(Json.parse(document).getAsJsonObject(), "outcome");
     }
 
     @Test

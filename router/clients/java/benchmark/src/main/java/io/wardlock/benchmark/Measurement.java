@@ -1,5 +1,6 @@
 package io.wardlock.benchmark;
 
+import java.lang.management.ManagementFactory;
 import java.time.Duration;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
@@ -8,6 +9,27 @@ import java.util.concurrent.Executors;
 
 /** The whole operations of all callers, with the time that they took and the CPU time of this process. */
 record Measurement(long operations, double seconds, double cpuSeconds) {
+    private static final Duration WARM_UP_STEP = Duration.ofMillis(500);
+    private static final Duration MAX_COMPILING_PER_STEP = Duration.ofMillis(50);
+
+    /** Repeats the operation until the JIT has almost nothing left to compile, or the limit is over. */
+    static void warmUp(Workload workload, Operation operation, Duration limit)
+            throws InterruptedException, ExecutionException {
+        var jit = ManagementFactory.getCompilationMXBean();
+        var threads = Executors.newFixedThreadPool(workload.callers());
+        try {
+            long end = System.nanoTime() + limit.toNanos();
+            long before;
+            do {
+                before = jit.getTotalCompilationTime();
+                repeat(threads, workload.callers(), operation, WARM_UP_STEP);
+            } while (jit.getTotalCompilationTime() - before > MAX_COMPILING_PER_STEP.toMillis()
+                    && System.nanoTime() - end < 0);
+        } finally {
+            threads.shutdownNow();
+        }
+    }
+
     static Measurement take(Workload workload, Operation operation, Duration warmUp)
             throws InterruptedException, ExecutionException {
         var threads = Executors.newFixedThreadPool(workload.callers());

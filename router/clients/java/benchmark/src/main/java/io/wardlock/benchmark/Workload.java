@@ -20,6 +20,9 @@ import java.util.function.Predicate;
  */
 record Workload(Feature feature, int callers, int count, byte[] value, Duration duration, String prefix, String stem) {
     private static final int PREPARING_THREADS = 32;
+    private static final int BUSY_CALLERS = 32;
+    private static final int SMALL_COUNT = 5;
+    private static final int SMALL_BYTES = 100;
 
     /** Prepares one of a caller's items. */
     interface Step {
@@ -39,6 +42,14 @@ record Workload(Feature feature, int callers, int count, byte[] value, Duration 
         var prefix = "bench/" + words[0] + "-" + count + "-" + value.length + "/";
         var stem = "bench-" + Integer.toHexString(ThreadLocalRandom.current().nextInt());
         return new Workload(Feature.parse(words[0]), Integer.parseInt(words[1]), count, value, duration, prefix, stem);
+    }
+
+    /** Returns its feature with small inputs and many callers. The JIT counts operations, and so ends sooner. */
+    Workload busiest() {
+        int manyCallers = feature == Feature.WATCH ? 1 : BUSY_CALLERS;
+        var smallValue = Arrays.copyOf(value, Math.min(value.length, SMALL_BYTES));
+        return new Workload(feature, manyCallers, Math.min(count, SMALL_COUNT), smallValue, duration,
+                "warm-up/" + feature + "/", "warm-up-" + stem);
     }
 
     String path(int caller, int index) {

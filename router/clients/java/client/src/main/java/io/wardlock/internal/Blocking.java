@@ -1,10 +1,11 @@
 package io.wardlock.internal;
 
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.ForkJoinWorkerThread;
 import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * Waits for futures. It is not part of the API.
@@ -13,63 +14,74 @@ import java.util.concurrent.TimeUnit;
  * lock that the thread holds. They also throw when the pool cannot add a thread, and would leave the acquire running.
  */
 public final class Blocking {
+    /** A longer wait has no limit. A limit costs a virtual thread a timer, and often a switch of threads. */
+    private static final long MAX_TIMED_NANOS = Duration.ofDays(50 * 365).toNanos();
+
     private Blocking() {
     }
 
     /** Waits until the future is done or the time has run out, and returns whether it is done. */
     public static boolean await(CompletableFuture<?> future, long nanos) throws InterruptedException {
-        if (future.isDone()) {
+        if (park(future, nanos)) {
             return true;
         } else if (Thread.interrupted()) {
             throw new InterruptedException();
-        } else if (nanos <= 0) {
-            return false;
         }
-        var done = new CountDownLatch(1);
-        future.whenComplete((value, error) -> done.countDown());
-        var blocker = new ForkJoinPool.ManagedBlocker() {
-            private boolean began;
-
-            @Override
-            public boolean block() throws InterruptedException {
-                began = true;
-                done.await(nanos, TimeUnit.NANOSECONDS);
-                return true;
-            }
-
-            @Override
-            public boolean isReleasable() {
-                return future.isDone();
-            }
-        };
-        try {
-            ForkJoinPool.managedBlock(blocker);
-        } catch (RejectedExecutionException | InterruptedException e) {
-            // The pool refuses the wait when it is full or shutting down.
-            if (blocker.began) {
-                throw e;
-            }
-            blocker.block();
-        }
-        return future.isDone();
+        return false;
     }
 
     /** Like {@link #await}, but an interrupt only stays in the thread's status. */
     public static boolean awaitUninterruptibly(CompletableFuture<?> future, long nanos) {
         long start = System.nanoTime();
         boolean interrupted = false;
-        try {
-            while (true) {
-                try {
-                    return await(future, nanos - (System.nanoTime() - start));
-                } catch (InterruptedException e) {
-                    interrupted = true;
+        while (!park(future, nanos - (System.nanoTime() - start)) && Thread.interrupted()) {
+            interrupted = true;
+        }
+        if (interrupted) {
+            Thread.currentThread().interrupt();
+        }
+        return future.isDone();
+    }
+
+    /** Like {@link #await}, but an interrupt ends the wait without an exception, and stays in the thread's status. */
+    public static boolean park(CompletableFuture<?> future, long nanos) {
+        var thread = Thread.currentThread();
+        if (future.isDone() || nanos <= 0 || thread.isInterrupted()) {
+            return future.isDone();
+        }
+        future.handle((_, _) -> {
+            LockSupport.unpark(thread);
+            return null;
+        });
+        var blocker = new Parking(future, nanos, System.nanoTime());
+        if (thread instanceof ForkJoinWorkerThread) {
+            try {
+                ForkJoinPool.managedBlock(blocker);
+                return future.isDone();
+            } catch (RejectedExecutionException | InterruptedException e) {
+                // The pool refuses the wait when it is full or shutting down.
+            }
+        }
+        blocker.block();
+        return future.isDone();
+    }
+
+    private record Parking(CompletableFuture<?> future, long nanos, long start) implements ForkJoinPool.ManagedBlocker {
+        @Override
+        public boolean block() {
+            for (long left = nanos; left > 0 && !isReleasable(); left = nanos - (System.nanoTime() - start)) {
+                if (left > MAX_TIMED_NANOS) {
+                    LockSupport.park(future);
+                } else {
+                    LockSupport.parkNanos(future, left);
                 }
             }
-        } finally {
-            if (interrupted) {
-                Thread.currentThread().interrupt();
-            }
+            return true;
+        }
+
+        @Override
+        public boolean isReleasable() {
+            return future.isDone() || Thread.currentThread().isInterrupted();
         }
     }
 }

@@ -19,6 +19,7 @@ import java.util.HexFormat;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 
 /**
  * A cluster with one node, for tests. It runs {@code wardlock dev} on free ports, and starts in about a second.
@@ -33,18 +34,19 @@ import java.util.concurrent.TimeUnit;
  *
  * <p>The program is the one that {@code WARDLOCK_BINARY} names, or else {@code wardlock} from the {@code PATH}. The
  * cluster also stops if the JVM dies. If {@code WARDLOCK_TEST_SERVER} has the URL of a running {@code wardlock dev},
- * {@link #start()} uses that cluster instead, and leaves it running.
+ * {@link #start()} uses that cluster instead. Closing then puts its values back, deletes the records of new jobs, and
+ * leaves it running. Tests that run at the same time do not undo each other's changes: only the last to end cleans up.
  */
 public final class DevCluster implements AutoCloseable {
     private static final String READY = "Wardlock is ready at ";
     private static final long TIMEOUT_SECONDS = 60;
 
-    /** Null for a cluster that was running already. */
-    private final Process process;
+    /** What closing has yet to do. */
+    private final AtomicReference<Runnable> cleanUp;
     private final String address;
 
-    private DevCluster(Process process, String address) {
-        this.process = process;
+    private DevCluster(String address, Runnable cleanUp) {
+        this.cleanUp = new AtomicReference<>(cleanUp);
         this.address = address;
     }
 
@@ -54,8 +56,12 @@ public final class DevCluster implements AutoCloseable {
      * @throws IllegalStateException if the program is missing or does not start
      */
     public static DevCluster start() {
-        return variable("WARDLOCK_TEST_SERVER").map(running -> new DevCluster(null, running))
+        return variable("WARDLOCK_TEST_SERVER").map(DevCluster::borrow)
                 .orElseGet(() -> start(variable("WARDLOCK_BINARY").orElse("wardlock")));
+    }
+
+    static DevCluster borrow(String address) {
+        return new DevCluster(address, new SharedCluster(address)::close);
     }
 
     private static Optional<String> variable(String name) {
@@ -81,7 +87,7 @@ public final class DevCluster implements AutoCloseable {
             process.destroyForcibly();
             throw new IllegalStateException("\"" + program + " dev\" did not start:\n" + output);
         }
-        return new DevCluster(process, address.join());
+        return new DevCluster(address.join(), () -> stop(process));
     }
 
     /** Reads all output, because a full pipe would block the cluster. */
@@ -163,20 +169,21 @@ public final class DevCluster implements AutoCloseable {
         }
     }
 
-    private static JsonObject fetch(Wardlock operator, String path) {
+    static JsonObject fetch(Wardlock operator, String path) {
         return JsonParser.parseString(operator.call("GET", path, null)).getAsJsonObject();
     }
 
-    private static String escape(String name) {
+    static String escape(String name) {
         return HexFormat.of().withPrefix("%").formatHex(name.getBytes(StandardCharsets.UTF_8));
     }
 
-    /** Stops the cluster and deletes its data. */
+    /** Stops the cluster and deletes its data. On a cluster that was running already, it undoes the test's changes. */
     @Override
     public void close() {
-        if (process == null) {
-            return;
-        }
+        cleanUp.getAndSet(() -> { }).run();
+    }
+
+    private static void stop(Process process) {
         // The handle, unlike the process, leaves the pipes open for the last words of the cluster.
         process.toHandle().destroy();
         if (process.onExit().completeOnTimeout(null, TIMEOUT_SECONDS, TimeUnit.SECONDS).join() == null) {
