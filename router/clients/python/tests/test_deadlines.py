@@ -202,20 +202,38 @@ def test_a_call_that_the_queue_would_make_late_is_refused_at_once(
                 await asyncio.wait_for(relayed.get.aio(name), 1)
 
     async def main() -> None:
-        calls = [relayed.get.aio(name) if form == "get" else hold(relayed, f"{name}/{index}") for index in range(3)]
-        tasks = [asyncio.create_task(call) for call in calls[:2]]
+        def start(label: str) -> asyncio.Task[object]:
+            path = f"{name}/{label}"
+            return asyncio.create_task(relayed.get.aio(path) if form == "get" else hold(relayed, path))
+
+        served, *tasks = map(start, ["served", "stuck", "queued"])
+        await served
         await asyncio.sleep(0.3)
         with pytest.raises(wardlock.Unavailable, match="overloaded"):
             await ask()
-        tasks.append(asyncio.create_task(calls[2]))
-        await asyncio.to_thread(eventually, lambda: relay.items and reported(relay) == (form != "get"))
-        assert len([item for item in relay.items if "path" in item]) == 1
+        tasks.append(start("patient"))
+        await asyncio.to_thread(eventually, lambda: reported(relay) == (form != "get"))
+        assert not any("queued" in path or "patient" in path for path in relay.paths)
         assert not any(task.done() for task in tasks)
         await relayed.close.aio()
         assert {type(error) for error in await asyncio.gather(*tasks, return_exceptions=True)} == {wardlock.Closed}
 
-    relay.passes = lambda call: call["method"] == "DELETE"
+    relay.edit = lambda call, answer: None if "stuck" in call["path"] and "cancel" not in str(call) else answer
     asyncio.run(main())
+
+
+@pytest.mark.usefixtures("narrow_gates")
+def test_a_burst_may_take_longer_than_its_wait(relayed: Client, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def work(index: int) -> int:
+        time.sleep(0.05)  # noqa: ASYNC251 - The event loop is busy with the burst.
+        async with relayed.lock(f"{name}/{index}", wait=0.1):
+            return index
+
+    async def main() -> list[int]:
+        return await asyncio.gather(*map(work, range(4)))
+
+    monkeypatch.setattr("wardlock._link.WAIT_GRACE", PATIENCE)
+    assert asyncio.run(main()) == [0, 1, 2, 3]
 
 
 def test_only_a_timeout_around_the_call_counts_as_its_deadline() -> None:

@@ -159,8 +159,7 @@ async def measure(callers: str, deadline: float, duration: float, load: float) -
     print("|", " | ".join(figures), "|")
     print("|---" * len(figures) + "|")
     print("|", " | ".join(f"{figure:.0f}" for figure in figures.values()), "|")
-    multiple = "twice" if load == 2 else f"{load:g} times"
-    print(f"\nat {multiple} the best rate, {100 * rate / best:.0f} % of it succeeds in time")
+    print(f"\nat {load:g} times the best rate, {100 * rate / best:.0f} % of it succeeds in time")
     return rate >= MIN_SHARE * best and overload.late == held == 0
 
 

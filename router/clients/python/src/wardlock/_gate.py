@@ -85,8 +85,11 @@ class Gate:
         """Return a ticket, or raise `Unavailable` if the queue would take a quarter of the caller's time."""
         time = now()
         if self._queue and (delay := self._expected_delay(time)) > MIN_PATIENCE / 4:
-            patience = min(patience, time_left(sys._getframe(2)))
-            if delay > patience / 4 and not self.runner.closed:
+            timeout = time_left(sys._getframe(2))
+            patience = min(patience, timeout)
+            # If nothing has ended since the queue began, this is a burst, which may take longer than a wait.
+            is_burst = time >= self._overloaded_until and self._last_left < time - delay
+            if delay > (min(limit, timeout) if is_burst else patience) / 4 and not self.runner.closed:
                 self._overloaded_until, self._patience = time + MEMORY, max(patience, MIN_PATIENCE)
                 self._on_drop(label, 0)
                 raise overloaded(label)
@@ -167,7 +170,7 @@ class Gate:
             self._dispatch(queue.pop() if is_newest_first else queue.popleft(), time)
 
     def _is_too_late(self, ticket: Ticket, time: float) -> bool:
-        """Return whether half of its time is gone. A burst is no overload, and may take longer than a wait."""
+        """Return whether half of its time is gone. Only under overload does its patience count."""
         return time - ticket.arrived > (ticket.patience if time < self._overloaded_until else ticket.limit) / 2
 
     def _dispatch(self, ticket: Ticket, time: float) -> None:

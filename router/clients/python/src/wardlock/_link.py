@@ -9,8 +9,9 @@ continues from what the receiver has kept.
 
 A gateway can also ask the client to move. The client then keeps its connection until it has a second one that works.
 
-A gateway limits the calls in flight on a socket. Plain calls and acquires each pass a `Window`. Waits can last for
-ever, so those that do not fit use a further connection. Keep-alives, releases and cancels are never held back.
+A gateway limits the calls in flight on a socket. Plain calls and acquires each pass a `Window`, and before that the
+application's operations pass a `Gate`. Waits can last for ever, so those that do not fit use a further connection.
+Keep-alives, releases and cancels are never held back.
 """
 
 import asyncio
@@ -50,7 +51,7 @@ MAX_ACQUIRE_BYTES = MAX_ACQUIRES * (CALL_OVERHEAD + 512)
 MAX_OPEN_BYTES = 32 << 20
 WAIT_GRACE, TRY_TIMEOUT = 0.85, 4.85
 """An acquire returns within 1 s after its wait, and a try within 5 s. The rest is for the way back to the caller."""
-MIN_PATIENCE = 0.1
+MIN_WAIT = 0.1
 """A shorter wait is meant for the lock's queue, and says nothing about the caller's deadline."""
 RETRY_BURST, RETRY_INTERVAL = 10_000, 0.005
 """The budget of retries after "overloaded", which would otherwise multiply the load, and the time to earn one more."""
@@ -63,7 +64,7 @@ REPORT_DELAY, MAX_REPORTED = 0.5, 1_000_000
 
 
 class Link:
-    """The connection of one client. It is used only in the I/O thread."""
+    """The connection of one client. It is used only in the I/O thread, unless a method says otherwise."""
 
     def __init__(self, runner: Runner, settings: Settings, timeout: float, connect_timeout: float) -> None:
         self.runner, self.settings = runner, settings
@@ -116,7 +117,7 @@ class Link:
     def acquire_ticket(self, label: str, wait: float) -> Ticket:
         """Return the ticket for an acquire. Any thread may call this."""
         limit = self.time_limit(wait)
-        return self._acquire_gate.issue(label, limit, max(wait, MIN_PATIENCE) if wait else limit)
+        return self._acquire_gate.issue(label, limit, max(wait, MIN_WAIT) if wait else limit)
 
     async def send(self, call: Call) -> Json:
         """Return the body of the call's successful answer, or of its last one."""
