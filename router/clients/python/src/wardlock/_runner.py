@@ -320,9 +320,12 @@ class Job[T]:
 
     def abandon(self) -> None:
         runner, self._is_abandoned = self._runner, True
+        ticket = self.caller.ticket
         if self._error:
+            if ticket:
+                ticket.gate.leave(ticket, is_typical=False)
             return
-        if ticket := self.caller.ticket:
+        if ticket:
             ticket.gate.give_up(ticket, has_started=self.started)
         if (self.started or self._is_cleanup) and runner.started and runner.accepts(cleanup=True):
             runner.post(self._cancel)
@@ -330,10 +333,10 @@ class Job[T]:
     def outcome(self) -> T:
         if not self.submitted:
             return self._run_closed()
-        if ticket := self.caller.ticket:
-            ticket.gate.leave(ticket, is_typical=not (self._error or ticket.has_waited))
         if self._error:
             raise self._error
+        if ticket := self.caller.ticket:
+            ticket.gate.leave(ticket, is_typical=not ticket.has_waited)
         return self._result
 
     def _run_closed(self) -> T:
