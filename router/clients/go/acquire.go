@@ -76,9 +76,7 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 	if a.waits && a.holder != nil {
 		err = a.checkNesting(c)
 	}
-	if err == nil && a.isHopeless(c, began) {
-		err = noRoomError()
-	} else if err == nil {
+	if err == nil {
 		err = a.obtain(ctx, g, p, began)
 	}
 	took, code := time.Since(began), codeOf(err)
@@ -89,18 +87,23 @@ func (c *Client) acquire(ctx context.Context, g *guard, a *acquisition, options 
 	return err
 }
 
-// isHopeless reports whether the window would refuse the request. Asking before anything is prepared keeps a refusal
-// much cheaper than a grant, so that an overloaded process still has its CPU for the others.
-func (a *acquisition) isHopeless(c *Client, now time.Time) bool {
-	if a.deadline.IsZero() {
-		return false
+// admit fails an acquire that its window would refuse. Asking before anything is allocated keeps a refusal much cheaper
+// than a grant, so that an overloaded process still has its CPU for the others.
+func (c *Client) admit(ctx context.Context, name string, waits bool) error {
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		return nil
 	}
 	class := classPlain
-	if a.waits {
+	if waits {
 		class = classWait
 	}
-	s := c.link.openSocket()
-	return s != nil && s.room[class].refuses(now, a.deadline)
+	if s := c.link.openSocket(); s == nil || !s.room[class].refuses(time.Now(), deadline) {
+		return nil
+	}
+	c.link.countUnseenFailure()
+	c.observer.emitFor(ctx, ClientEvent{Type: EventWaited, Name: name})
+	return noRoomError()
 }
 
 // obtain makes requests until one is granted, or until no further one can help.

@@ -27,16 +27,16 @@ type answer struct {
 
 func (a answer) isSuccess() bool { return a.Status < 300 }
 
-// A listResult decodes itself, so that it can make room for its lists first. Growing them would take half of the time.
-type listResult interface{ decode(body []byte) error }
+// A decoder is a result that decodes itself. One with lists makes room first, because growing them takes half of the time.
+type decoder interface{ decode(body []byte) error }
 
 // decode decodes the body into result, and gives it the attached bytes if it has an [attachment].
 func (a answer) decode(result any) error {
 	if receiver, ok := result.(interface{ receive([]byte) }); ok {
 		receiver.receive(a.attached)
 	}
-	if list, ok := result.(listResult); ok {
-		return list.decode(a.Body)
+	if d, ok := result.(decoder); ok {
+		return d.decode(a.Body)
 	}
 	return unmarshal(a.Body, result)
 }

@@ -162,11 +162,8 @@ var mayWait = regexp.MustCompile(`^(/api/v1)?/(watch|leader/election/|locks.*[/:
 // and may have a query. The body, unless it is nil, is encoded as JSON, and the response is decoded into result,
 // unless that is nil. A call that gets several answers fails with [ErrInvalid].
 func (c *Client) Call(ctx context.Context, method, path string, body, result any) error {
-	if body != nil {
-		body = callerValue{body}
-	}
 	if result != nil {
-		result = &callerValue{result}
+		result = callerResult{result}
 	}
 	r := newRequest(method, path, body)
 	if mayWait.MatchString(path) {

@@ -54,14 +54,19 @@ func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 		return ctx, func() {}
 	}
 	limit, cancel := context.WithCancel(context.Background())
-	stop := context.AfterFunc(ctx, func() {
-		sleep(limit, grace)
-		cancel()
-	})
+	stop := afterGrace(ctx, limit, cancel)
 	return limit, func() {
 		stop()
 		cancel()
 	}
+}
+
+// afterGrace cancels limit a little after ctx has ended, unless stop is called before that end.
+func afterGrace(ctx, limit context.Context, cancel context.CancelFunc) (stop func() bool) {
+	return context.AfterFunc(ctx, func() {
+		sleep(limit, grace)
+		cancel()
+	})
 }
 
 // timedOut returns the cluster's [ErrWaitTimeout] when the deadline has passed, as its callers expect.

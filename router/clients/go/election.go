@@ -12,6 +12,9 @@ type Leadership struct{ guard }
 // Campaign enters an election under the given candidate id, and waits as [Client.Lock] does until it has won. It takes
 // the options [WithPriority], [WithMetadata] and [WithSession].
 func (c *Client) Campaign(ctx context.Context, election, candidate string, options ...Option) (*Leadership, error) {
+	if err := c.admit(ctx, election, true); err != nil {
+		return nil, err
+	}
 	a := &acquisition{
 		keys:        []key{{KindElection, election}},
 		path:        "/leader/election/" + url.PathEscape(election),

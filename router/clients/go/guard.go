@@ -249,6 +249,14 @@ func (g *guard) releaseInTime() error {
 	return nil
 }
 
+// releaseWithGrace releases the guard, and returns a little after ctx has ended at the latest.
+func (g *guard) releaseWithGrace(ctx context.Context) error {
+	limit, cancel := context.WithTimeout(context.Background(), releaseWait)
+	defer cancel()
+	defer afterGrace(ctx, limit, cancel)()
+	return g.release(limit)
+}
+
 func (g *guard) release(ctx context.Context) error {
 	g.session.mu.Lock()
 	g.checkLocked()
@@ -264,8 +272,11 @@ func (g *guard) release(ctx context.Context) error {
 		g.releaseKept(ctx)
 		return ended
 	}
-	ctx, cancel := context.WithTimeout(ctx, releaseWait)
-	defer cancel()
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > releaseWait {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, releaseWait)
+		defer cancel()
+	}
 	err := g.finish(ctx)
 	if codeOf(err) == "expired" {
 		return g.lostError("it had ended before the release", err)

@@ -8,10 +8,12 @@ import (
 	gojson "github.com/goccy/go-json"
 )
 
-// marshal encodes the client's own types. It leaves out the escapes for HTML, which make text up to six times as long.
-func marshal(value any) ([]byte, error) {
-	return gojson.MarshalWithOption(value, gojson.DisableHTMLEscape())
-}
+// marshalOptions are those of encoding/json, which callers of [Client.Call] expect, without its escapes for HTML. Those
+// make text up to six times as long.
+var marshalOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
+
+// marshal does not use go-json, whose encoder makes each new goroutine grow its stack at a high cost.
+func marshal(value any) ([]byte, error) { return jsonv2.Marshal(value, marshalOptions) }
 
 // unmarshal decodes the client's own types. encoding/json takes three times as long, which is most of the cost of a list.
 func unmarshal(text []byte, into any) error { return gojson.Unmarshal(text, into) }
@@ -21,11 +23,7 @@ func unmarshalShared(text []byte, into any) error {
 	return gojson.UnmarshalWithOption(text, into, gojson.DecodeNoCopyString())
 }
 
-// A callerValue is a body or a result of [Client.Call], whose callers expect exactly the rules of encoding/json.
-type callerValue struct{ value any }
+// A callerResult is the result of [Client.Call], whose callers expect exactly the rules of encoding/json.
+type callerResult struct{ into any }
 
-func (c callerValue) MarshalJSON() ([]byte, error) {
-	return jsonv2.Marshal(c.value, json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
-}
-
-func (c *callerValue) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, c.value) }
+func (c callerResult) decode(body []byte) error { return json.Unmarshal(body, c.into) }

@@ -81,6 +81,9 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*
 }
 
 func (c *Client) lock(ctx context.Context, name string, waits bool, options []Option) (*Lock, error) {
+	if err := c.admit(ctx, name, waits); err != nil {
+		return nil, err
+	}
 	l, path := new(Lock), lockPath(name)
 	a := &acquisition{keys: []key{{KindLock, name}}, path: path + "/acquire", releasePath: path + "/release", waits: waits}
 	if err := c.acquire(ctx, &l.guard, a, options); err != nil {
@@ -208,6 +211,9 @@ func (c *Client) TryLockAll(ctx context.Context, members []Member, options ...Op
 func (c *Client) lockAll(ctx context.Context, members []Member, waits bool, options []Option) (*LockSet, error) {
 	if len(members) == 0 {
 		return nil, newError(ErrInvalid, nil, "a set needs at least one lock")
+	}
+	if err := c.admit(ctx, members[0].Name, waits); err != nil {
+		return nil, err
 	}
 	a := &acquisition{path: "/locks:acquire", releasePath: "/locks:release", waits: waits}
 	for _, member := range members {

@@ -79,9 +79,7 @@ func (g *guard) run(ctx context.Context, work func(context.Context) error) (wasL
 	g.session.beginWork()
 	defer g.session.endWork()
 	defer func() {
-		limit, cancel := withGrace(ctx)
-		defer cancel()
-		failure := g.release(limit)
+		failure := g.releaseWithGrace(ctx)
 		wasLost = codeOf(g.Err()) == ErrLost || errors.Is(failure, Code("expired")) || isSessionGone(errors.Unwrap(failure))
 		switch {
 		case failure == nil, codeOf(failure) == ErrOutcomeUnknown, errors.Is(err, failure):

@@ -11,7 +11,7 @@ const (
 	sizePeriod = 100 * time.Millisecond
 )
 
-// A windowSize shrinks while most answers take more than a fifth of their calls' time, and grows otherwise. The rest of
+// A windowSize shrinks while most answers take more than a quarter of their calls' time, and grows otherwise. The rest of
 // that time is for the queue, the work and the release. Calls without a deadline never make it shrink.
 type windowSize struct {
 	calls int
@@ -28,7 +28,7 @@ func (s *windowSize) answered(latency, limit time.Duration) {
 	if s.fast+s.slow == 0 || latency < s.least {
 		s.least = latency
 	}
-	if limit > 0 && latency > max(limit/5, min(2*s.base, limit/2)) {
+	if limit > 0 && latency > max(limit/4, min(2*s.base, limit/2)) {
 		s.slow++
 	} else {
 		s.fast++
