@@ -283,6 +283,16 @@ pub(crate) enum Consistency {
     Stale,
 }
 
+/// A filter of the list of locks. It refuses `false`, because a shard cannot select the opposite locks.
+pub(crate) struct LockFilter;
+
+impl<'de> Deserialize<'de> for LockFilter {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<LockFilter, D::Error> {
+        const RULE: &str = "can only be true; held=true selects locks with a holder, contended=true those with waiters";
+        if bool::deserialize(from)? { Ok(LockFilter) } else { Err(D::Error::custom(RULE)) }
+    }
+}
+
 /// The encoding of bytes in JSON.
 #[derive(Clone, Copy, Deserialize, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]

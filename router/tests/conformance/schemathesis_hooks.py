@@ -47,7 +47,7 @@ NUMBERS = {"timeout", "wait", "permits", "priority", "lockDelay", "ttl", "fencin
 NUMBERS |= {"seq", "low"}
 DURATIONS = {"timeout", "wait", "lockDelay", "ttl", "maxAge", "X-Wardlock-Timeout"}
 SEQ_END = 1 << 48
-FLAGS = {"raw", "versions", "history", "held", "healthy", "tightest"}
+FLAGS = {"raw", "versions", "history", "held", "contended", "healthy", "tightest"}
 
 
 def number(value):

@@ -252,3 +252,28 @@ async fn the_list_of_locks_takes_a_flag() {
     assert_eq!(send(&fake.gateway(), "GET", "/api/v1/locks?held=1&_=123", "").await.0, 200);
     assert!(matches!(fake.queries.lock().unwrap()[0], Query::List { held: Some(true), .. }));
 }
+
+#[tokio::test]
+async fn the_list_of_locks_selects_those_with_waiters() {
+    let fake = Fake::new();
+    let gateway = fake.gateway();
+    let held = Object { queue_count: 1, ..object(Key::lock(name("a")), grant(7), 5) };
+    let delayed = Object { key: Key::lock(name("b")), holders: Vec::new(), holder_count: 0, ..held.clone() };
+    for (query, expected) in [("contended=true", vec!["a", "b"]), ("contended=true&held=true", vec!["a"])] {
+        fake.answers(Answer::List(vec![held.clone(), delayed.clone()]));
+        let (status, page) = send(&gateway, "GET", &format!("/api/v1/locks?{query}&limit=2"), "").await;
+        let names: Vec<_> = page["locks"].as_array().unwrap().iter().map(|lock| lock["lockName"].clone()).collect();
+        assert_eq!((status, json!(names), &page["next"]), (200, json!(expected), &json!("b")), "{query}");
+        assert!(matches!(fake.queries.lock().unwrap().last(), Some(Query::List { held: Some(false), .. })));
+    }
+}
+
+#[tokio::test]
+async fn a_filter_of_locks_cannot_be_false() {
+    let gateway = Fake::new().gateway();
+    for filter in ["held", "contended"] {
+        let (status, problem) = send(&gateway, "GET", &format!("/api/v1/locks?{filter}=false"), "").await;
+        assert_eq!((status, &problem["code"], &problem["field"]), (422, &json!("invalid-field"), &json!(filter)));
+        assert!(problem["detail"].as_str().unwrap().contains("contended=true"), "{problem}");
+    }
+}

@@ -113,6 +113,10 @@ struct Ls {
     #[arg(long)]
     held: bool,
 
+    /// Only locks that have waiters.
+    #[arg(long, conflicts_with = "held")]
+    contended: bool,
+
     /// Maximum number of results.
     #[arg(long, value_name = "COUNT", default_value_t = 1000,
           value_parser = clap::value_parser!(u32).range(1..))]
@@ -168,7 +172,8 @@ pub(super) async fn run(args: LockArgs) -> Result<ExitCode, Failure> {
 }
 
 async fn list(client: &Client, args: Ls, output: Format) -> Result<ExitCode, Failure> {
-    let held = args.held.then_some(true);
+    // `Some(false)` selects the locks with waiters.
+    let held = if args.contended { Some(false) } else { args.held.then_some(true) };
     let query =
         Query::List { kind: Kind::Lock, prefix: args.prefix, held, session: None, after: None, limit: args.limit };
     let Answer::List(objects) = args.freshness.read(client, query).await? else { return Err(stale::unexpected()) };

@@ -17,7 +17,9 @@ fn command(dev: &Dev, words: &str) -> Command {
 }
 
 fn has_waiters(dev: &Dev, lock: &str) -> bool {
-    command(dev, &format!("lock queue {lock}")).stderr(Stdio::null()).status().unwrap().success()
+    let list = command(dev, &format!("lock ls --contended --prefix {lock}")).stdout(Stdio::piped()).output().unwrap();
+    assert!(list.status.success());
+    String::from_utf8_lossy(&list.stdout).lines().any(|row| row.starts_with(lock))
 }
 
 /// Sends a signal to a command that waits for the lock `held`, and waits until its request is gone.

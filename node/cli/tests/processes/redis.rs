@@ -261,7 +261,7 @@ fn native_clients(redis: &mut Redis, dev: &Dev) {
     let token: u64 = redis.ask("WARDLOCK.TOKEN n v")[1..].parse().unwrap();
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| dev.post("/locks/n/acquire", &json!({"sessionId": session, "wait": 100})));
-        dev.until("/locks?held=false", TIMEOUT, |answer| answer.body.contains("worker"));
+        dev.until("/locks?contended=true", TIMEOUT, |answer| answer.body.contains("worker"));
         redis.check("EXPIRE n 600 => :1\nDEL n => :1");
         assert!(waiter.join().unwrap().number("fencingToken") > token);
     });

@@ -110,8 +110,10 @@ impl GetLockRequest {
 pub(crate) struct ListLocksRequest {
     /// Only names with this prefix.
     prefix: Option<types::Prefix>,
-    /// `true`: only locks with a holder. `false`: only locks with waiters.
-    held: Option<bool>,
+    /// Only locks with a holder.
+    held: Option<types::LockFilter>,
+    /// Only locks with waiters.
+    contended: Option<types::LockFilter>,
     /// Only locks that this session holds or waits for.
     session: Option<types::SessionId>,
     after: Option<types::PageCursor>,
@@ -243,12 +245,16 @@ impl<B: Backend> Api<B> {
         let consistency = Consistency::of(request.consistency, request.max_age)?;
         let (prefix, session) = (request.prefix.value().unwrap_or_default(), request.session.value());
         let (after, limit) = (request.after.value(), page_size(request.limit));
-        let query = Query::List { kind: Kind::Lock, prefix, held: request.held, session, after, limit };
+        // A shard applies one filter, and `Some(false)` selects the locks with waiters.
+        let (only_held, only_contended) = (request.held.is_some(), request.contended.is_some());
+        let held = if only_contended { Some(false) } else { only_held.then_some(true) };
+        let query = Query::List { kind: Kind::Lock, prefix, held, session, after, limit };
         let (Answer::List(objects), age, token) = self.ask_list(query, consistency, call.timeout).await? else {
             return Err(Problem::unexpected_answer());
         };
         let next = page_end(&objects, limit).map(|last| &last.key.name);
-        age.on(Reply::ok(&Locks { locks: objects.iter().map(LockDoc::from).collect(), next, token }))
+        let selected = objects.iter().filter(|object| !only_held || object.holder_count > 0);
+        age.on(Reply::ok(&Locks { locks: selected.map(LockDoc::from).collect(), next, token }))
     }
 
     /// Cancels the acquire if its client disconnects or gets `outcome-unknown`. With a `seq` or an `Idempotency-Key` it

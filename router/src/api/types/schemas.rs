@@ -9,7 +9,7 @@ use utoipa::{
 };
 use wardlock_protocol::limits;
 
-use super::{Address, Json, Metadata, rules::text};
+use super::{Address, Json, LockFilter, Metadata, rules::text};
 use crate::api::documents::common::{Rfc3339, Seconds};
 
 macro_rules! schemas {
@@ -34,6 +34,10 @@ schemas! {
         .format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime)));
     Seconds = ObjectBuilder::new().schema_type(Type::Number).minimum(Some(0)).description(Some("In seconds."));
     Json as "JsonValue" = ObjectBuilder::new().schema_type(SchemaType::AnyValue).description(Some("Any JSON value."));
+    LockFilter = ObjectBuilder::new()
+        .schema_type(Type::Boolean)
+        .enum_values(Some([true]))
+        .description(Some("A filter of the list of locks, which can only be true."));
     Metadata = ObjectBuilder::new()
         .schema_type(Type::Object)
         .additional_properties(Some(ObjectBuilder::new().schema_type(Type::String)))

@@ -22,7 +22,7 @@ const JOB_REFRESH_MS = 5000;
 /** @param {Route} route */
 export function locksPage({ params }) {
   const onlyContended = params.get("show") === "contended";
-  const locks = list(LOCKS, { ...listParams(), held: onlyContended ? "false" : null });
+  const locks = list(LOCKS, { ...listParams(), contended: onlyContended ? "true" : null });
   const tools = [
     choice("show", [
       ["", "All"],

@@ -163,7 +163,7 @@ function mostContended() {
     return { ...top, data: waitedFor?.map((hot) => ({ ...hot, lock: details(hot.lockName).data })) };
   }
   // Only leaders rank their locks, but any replica can list those with a queue.
-  const list = scan(LOCKS, { held: "false" });
+  const list = scan(LOCKS, { contended: "true" });
   const rows = list.data?.rows.map((lock) => ({ lockName: lock.lockName, waiters: lock.queueLength, lock }));
   return { ...list, data: rows?.sort((a, b) => b.waiters - a.waiters).slice(0, ROWS) };
 }

@@ -21,7 +21,7 @@ const TREES = 30;
 const LEAVES = 3;
 
 export function waitsPage() {
-  const locks = list(LOCKS, { held: "false", ...listParams(), limit: MAX_LOCKS });
+  const locks = list(LOCKS, { contended: "true", ...listParams(), limit: MAX_LOCKS });
   const summary = quiet("Each client waits for the lock before it, and holds the locks after it.");
   return [
     heading("Wait graph", summary, nameFilter()),
