@@ -108,7 +108,10 @@ fn the_table_of_limits_is_that_of_the_code() {
         ("locks, waits and instances of one session", per_shard(limits::GRANTS_PER_SESSION)),
         ("sessions", per_shard(limits::SESSIONS)),
         ("configuration value", bytes(limits::CONFIG_VALUE_BYTES)),
-        ("configuration paths", format!("{}, {} in all", per_shard(limits::CONFIGS), bytes(limits::CONFIG_BYTES))),
+        (
+            "configuration paths; their current values",
+            format!("{}; {} per shard", per_shard(limits::CONFIGS), bytes(limits::CONFIG_BYTES)),
+        ),
         (
             "earlier versions of a path; of all paths",
             format!("{}; {} per shard", limits::CONFIG_OLD, bytes(limits::CONFIG_OLD_BYTES)),
