@@ -93,7 +93,7 @@ impl Default for Options {
             queue_bytes: 16 << 20,
             gathers: true,
             journal_pages: 1024,
-            settle_every: 32,
+            settle_every: 128,
             max_rows: 131_072,
             slack_bytes: 32 << 20,
             two_phase: false,

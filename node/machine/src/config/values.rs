@@ -41,21 +41,16 @@ impl Entry {
     }
 
     pub(crate) fn view(&self, path: &Name, with_value: bool) -> ConfigView {
-        self.view_in(path, if with_value { ScanDetail::Values } else { ScanDetail::Versions })
-    }
-
-    pub(crate) fn view_in(&self, path: &Name, detail: ScanDetail) -> ConfigView {
         let content = self.content.as_ref();
-        let content_type = content.filter(|_| detail != ScanDetail::Paths).map(|content| content.content_type.clone());
         ConfigView {
             path: path.clone(),
             version: self.version,
             revision: self.revision,
             updated: self.updated,
             deleted: content.is_none(),
-            content_type: content_type.unwrap_or_default(),
+            content_type: content.map(|content| content.content_type.clone()).unwrap_or_default(),
             size: content.map_or(0, |content| content.value.len() as u32),
-            value: content.filter(|_| detail == ScanDetail::Values).map(|content| content.value.clone()),
+            value: content.filter(|_| with_value).map(|content| content.value.clone()),
         }
     }
 }
@@ -265,7 +260,7 @@ impl Configs {
         promised: Option<Version>,
     ) -> Version {
         let floor = promised.map_or(self.floor, |promised| Version(promised.0 - 1));
-        let mut versions = self.paths.remove(path).unwrap_or_default();
+        let mut versions = self.paths.get_mut(path).map(std::mem::take).unwrap_or_default();
         let before = versions.0.back().map_or(floor, |last| last.version);
         let version = Version(before.0 + 1);
         let kept = promised.is_none_or(|promised| promised == version);

@@ -3,22 +3,22 @@
 //! A commit of the database writes half a dozen pages in different places, and each is a request to the disk: 300 µs of
 //! processor time for a commit on the measured machine, most of it in the kernel. A row in the journal is one run of
 //! pages behind the last one, and takes 110 µs. So a commit that consists of a row alone goes here. From time to time its
-//! rows are copied into the database. When that has all of them, the journal can start again.
+//! rows are copied into the database, and their pages are then used again, as a [ring].
 //!
 //! The file has a page with the header, the pages of the journal, and then the database.
 //!
 //! - Header: `magic [u8; 8] · version u32 · pages u32 · salt u64 · crc32c u32`, then zeros.
 //! - A record starts on a page: `salt u64 · round u64 · row u64 · length u32 · row's bytes`, then zeros up to the next
-//!   page. The round counts the writes of the database, and names the state on which the record builds. Until the
-//!   journal starts again, no page with a record is written again, so a torn write damages nothing that was confirmed.
+//!   page. The round counts the writes of the database, and names the state on which the record builds. No page is
+//!   written again until the database has its row, so a torn write damages nothing that was confirmed.
 //! - If the zeros have room, they begin with `salt XOR the last row that was durable`, a `u64`. Old
 //!   journals have only zeros there.
 //!
 //! # Why a restart finds every confirmed row, and no others
 //! 1. A record counts if the checksum of its row, which covers the row's number, is right. The rows follow the last one
 //!    in the database without a gap. The first missing row ends the journal.
-//! 2. The journal starts again only when the database durably has every row up to the last. The rows that an earlier
-//!    round left behind the end have lower numbers, so they do not follow.
+//! 2. A record is overwritten only when the database durably has every row up to it. Such old records have lower numbers
+//!    than the database's last row, so they do not follow it, wherever they are in the ring.
 //! 3. A row is confirmed only when all rows up to it are synced. Up to [`MAX_UNSYNCED`] others may be torn or complete, in
 //!    any order. Complete ones behind the end are erased, because their numbers will be used again. But if one of them says
 //!    that a missing row was durable, that row was damaged, and the log does not open.
@@ -26,10 +26,13 @@
 //!    log does not open.
 //! 5. The salt is chosen with the file and never leaves it. So no bytes from a client can pass for a record.
 
+mod ring;
+
 use std::{collections::BTreeMap, io, ops::Bound, sync::Arc};
 
 use redb::{BackendError, StorageBackend};
 
+use self::ring::Ring;
 use super::row::{DecodeError, read_row};
 
 const MAGIC: [u8; 8] = *b"wardlog\n";
@@ -74,9 +77,7 @@ pub enum JournalError {
 pub(super) struct Journal {
     storage: Arc<dyn StorageBackend>,
     salt: u64,
-    pages: u64,
-    /// The number of pages in use.
-    used: u64,
+    ring: Ring,
     buf: Vec<u8>,
 }
 
@@ -136,7 +137,7 @@ impl Journal {
         }
         let salt = header[16..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         let database = DatabaseStorage { storage: Arc::clone(&storage), offset: PAGE as u64 * (1 + u64::from(pages)) };
-        Ok((Journal { storage, salt, pages: u64::from(pages), used: 0, buf: Vec::new() }, database))
+        Ok((Journal { storage, salt, ring: Ring::new(pages.into()), buf: Vec::new() }, database))
     }
 
     pub(super) fn storage(&self) -> Arc<dyn StorageBackend> {
@@ -146,7 +147,7 @@ impl Journal {
     /// Returns the rows after `known`, the last one in the database, which was written `round` times. Erases those behind
     /// a gap.
     pub(super) fn recover(&self, known: u64, round: u64) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
-        let mut bytes = vec![0; self.pages as usize * PAGE];
+        let mut bytes = vec![0; self.ring.pages() as usize * PAGE];
         self.storage.read(PAGE as u64, &mut bytes)?;
         let mut later = BTreeMap::new();
         for at in (0..bytes.len()).step_by(PAGE) {
@@ -187,13 +188,19 @@ impl Journal {
 
     /// Whether a row of this size fits.
     pub(super) fn has_room(&self, length: usize) -> bool {
-        self.used + (span(length) / PAGE) as u64 <= self.pages
+        self.ring.place(pages(length)).is_some()
+    }
+
+    /// Whether the rows take so many pages that a flush must begin, if it is to end before the journal is full.
+    pub(super) fn is_filling(&self) -> bool {
+        self.ring.used() >= self.ring.pages().div_ceil(4)
     }
 
     /// Writes a row behind the last one, without a sync. The database was written `round` times.
     pub(super) fn append(&mut self, round: u64, durable: u64, row: u64, value: &[u8]) -> io::Result<()> {
         assert!(row - durable <= MAX_UNSYNCED as u64, "point 3: row {row} is too far ahead of row {durable}");
-        assert!(self.has_room(value.len()), "row {row} of {} bytes does not fit the journal", value.len());
+        let count = pages(value.len());
+        let first = self.ring.place(count).expect("the writer has checked that the row fits");
         let length = u32::try_from(value.len()).map_err(io::Error::other)?;
         self.buf.clear();
         self.buf.extend_from_slice(&self.salt.to_le_bytes());
@@ -203,15 +210,20 @@ impl Journal {
         self.buf.extend_from_slice(value);
         self.buf.extend_from_slice(&(self.salt ^ durable).to_le_bytes());
         self.buf.resize(span(value.len()), 0);
-        self.storage.write(PAGE as u64 * (1 + self.used), &self.buf)?;
-        self.used += (self.buf.len() / PAGE) as u64;
+        self.storage.write(PAGE as u64 * (1 + first), &self.buf)?;
+        self.ring.push(row, first..first + count);
         Ok(())
     }
 
-    /// Starts again, because the database has every row.
-    pub(super) fn clear(&mut self) {
-        self.used = 0;
+    /// Frees the pages of all rows up to this one, because the database has them.
+    pub(super) fn release(&mut self, last_row: u64) {
+        self.ring.release(last_row);
     }
+}
+
+/// The number of pages of a record with a row of this size.
+fn pages(length: usize) -> u64 {
+    (span(length) / PAGE) as u64
 }
 
 /// The size of a record with a row of this size, in whole pages.

@@ -4,6 +4,7 @@
 //! covers all rows before it, so confirmations keep their order whichever sync ends first.
 //!
 //! The number of active workers follows the time of a sync. A fast disk gets one, because larger commits save CPU time.
+//! While a worker copies rows into the database, one more is active, so that no commit waits for that.
 
 use std::{fs::File, io, sync::Arc, thread, time::Duration};
 
@@ -122,7 +123,8 @@ impl LogWriter {
 }
 
 impl Pipeline {
-    fn new(writer: LogWriter, workers: usize) -> Pipeline {
+    fn new(mut writer: LogWriter, workers: usize) -> Pipeline {
+        writer.flushes_concurrently = workers > 1;
         writer.count_rows();
         Pipeline { writer: Mutex::new(writer), workers, depth: watch::Sender::new(1) }
     }
@@ -163,8 +165,8 @@ impl Pipeline {
             writer.counters.timings.lock().synced(took, began + took);
             // A busy CPU or a queue at the disk lengthens some syncs, and overlapping would help with neither.
             let shortest = writer.counters.timings.lock().shortest_sync(began + took);
-            let depth = (shortest.div_duration_f64(SYNC_INTERVAL) as usize).clamp(1, self.workers);
-            writer.flushes_concurrently = depth > 1;
+            let syncing = (shortest.div_duration_f64(SYNC_INTERVAL) as usize).clamp(1, self.workers);
+            let depth = syncing + usize::from(writer.is_flushing);
             self.depth.send_if_modified(|known| std::mem::replace(known, depth) < depth);
         }
         Ok(Some(written.entries))
@@ -173,6 +175,7 @@ impl Pipeline {
     /// Copies the journal's rows into the database, while the other workers add to the journal.
     fn flush_if_due(&self) -> Result<(), WriteError> {
         let Some(flush) = self.writer.lock().begin_concurrent_flush()? else { return Ok(()) };
+        self.depth.send_modify(|depth| *depth += 1);
         let flushed = flush.commit()?;
         self.writer.lock().end_concurrent_flush(flushed);
         Ok(())
