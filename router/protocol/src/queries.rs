@@ -325,7 +325,8 @@ pub enum ScanDetail {
     Versions,
     /// Every field, including the value.
     Values,
-    /// Neither the value nor its type, which would take much of the time of a long list.
+    /// Only the path, which the shard reads from an index. Its revision is that of the page, which orders it among the
+    /// path's events as its own would.
     Paths,
 }
 

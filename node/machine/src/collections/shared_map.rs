@@ -34,6 +34,9 @@ enum Node<K, V> {
 /// A node with the lower bound of its keys. The bound of a branch's first child is ignored.
 type Child<K, V> = (K, Arc<Node<K, V>>);
 
+/// The rest of a leaf, and the leaves that follow it in its parent.
+type Position<'a, K, V> = (&'a [(K, V)], &'a [Child<K, V>]);
+
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> SharedMap<K, V> {
         SharedMap { root: None, len: 0 }
@@ -80,7 +83,8 @@ impl<K: Ord, V> SharedMap<K, V> {
     }
 
     pub(crate) fn starting_at(&self, from: Bound<&K>) -> Iter<'_, K, V> {
-        Iter { map: self, leaf: self.root.as_ref().map_or(&[], |root| root.seek(from)) }
+        let (leaf, siblings) = self.root.as_ref().map(|root| root.seek(from, &[])).unwrap_or_default();
+        Iter { map: self, leaf, siblings }
     }
 }
 
@@ -150,19 +154,20 @@ impl<K: Ord, V> Node<K, V> {
         }
     }
 
-    /// The first entry within the bound, and the rest of its leaf.
-    fn seek(&self, from: Bound<&K>) -> &[(K, V)] {
+    /// The first entry within the bound with the rest of its leaf, and the later children of that leaf's parent.
+    /// `siblings` are those of this node.
+    fn seek<'a>(&'a self, from: Bound<&K>, siblings: &'a [Child<K, V>]) -> Position<'a, K, V> {
         match self {
             Node::Leaf(entries) => {
-                &entries[entries.partition_point(|(key, _)| !(from, Bound::Unbounded).contains(key))..]
+                (&entries[entries.partition_point(|(key, _)| !(from, Bound::Unbounded).contains(key))..], siblings)
             }
             Node::Branch(children) => {
                 let first = match from {
                     Bound::Included(key) | Bound::Excluded(key) => child_for(children, key),
                     Bound::Unbounded => 0,
                 };
-                let mut leaves = children[first..].iter().map(|(_, child)| child.seek(from));
-                leaves.find(|leaf| !leaf.is_empty()).unwrap_or_default()
+                let mut leaves = (first..children.len()).map(|at| children[at].1.seek(from, &children[at + 1..]));
+                leaves.find(|(leaf, _)| !leaf.is_empty()).unwrap_or_default()
             }
         }
     }
@@ -237,10 +242,11 @@ fn remove_at<T>(items: &mut Vec<T>, at: usize) -> T {
     item
 }
 
-/// Entries in order. It finds each leaf from the root, so it allocates no stack.
+/// Entries in order. It finds each parent of leaves from the root, so it allocates no stack.
 pub(crate) struct Iter<'a, K, V> {
     map: &'a SharedMap<K, V>,
     leaf: &'a [(K, V)],
+    siblings: &'a [Child<K, V>],
 }
 
 impl<'a, K: Ord, V> Iterator for Iter<'a, K, V> {
@@ -248,7 +254,11 @@ impl<'a, K: Ord, V> Iterator for Iter<'a, K, V> {
 
     fn next(&mut self) -> Option<(&'a K, &'a V)> {
         let ((key, value), rest) = self.leaf.split_first()?;
-        self.leaf = if rest.is_empty() { self.map.starting_at(Bound::Excluded(key)).leaf } else { rest };
+        match (rest, self.siblings) {
+            ([], [(_, next), later @ ..]) => (self.leaf, self.siblings) = next.seek(Bound::Unbounded, later),
+            ([], []) => *self = self.map.starting_at(Bound::Excluded(key)),
+            _ => self.leaf = rest,
+        }
         Some((key, value))
     }
 }

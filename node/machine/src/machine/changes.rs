@@ -19,18 +19,17 @@ impl Machine {
         (limit, bytes): (usize, usize),
         detail: ScanDetail,
     ) -> Answer {
-        let (mut values, mut left) = (Vec::new(), bytes.min(limits::ANSWER_BYTES));
         let pattern = Pattern { kind: Kind::Config, name: prefix.to_owned(), prefix: true };
         let settled = self.undecided(&[pattern], viewer).is_empty().then(|| self.manager.events.last_marked());
-        for (path, entry) in seen(viewer, Kind::Config, prefix, after, |from| self.configs.present(from)) {
-            let view = entry.view_in(path, detail);
-            if values.len() >= limit.min(limits::SCAN) || view.bytes() > left {
-                return Answer::Values { values, more: true, settled };
-            }
-            left -= view.bytes();
-            values.push(view);
-        }
-        Answer::Values { values, more: false, settled }
+        let (values, more) = if detail == ScanDetail::Paths {
+            let index = |from| self.configs.paths(from).map(|path| (path, ()));
+            let paths = seen(viewer, Kind::Config, prefix, after, index);
+            first_views(paths.map(|(path, ())| bare_view(path, self.revision())), limit, bytes)
+        } else {
+            let entries = seen(viewer, Kind::Config, prefix, after, |from| self.configs.present(from));
+            first_views(entries.map(|(path, entry)| entry.view(path, detail == ScanDetail::Values)), limit, bytes)
+        };
+        Answer::Values { values, more, settled }
     }
 
     pub(super) fn event_page(
@@ -67,5 +66,32 @@ impl Machine {
             }
         }
         writers.into_iter().map(|id| TxnMark::of(id.0)).collect()
+    }
+}
+
+/// The views that fit a page, and whether there are more.
+fn first_views(views: impl Iterator<Item = ConfigView>, limit: usize, bytes: usize) -> (Vec<ConfigView>, bool) {
+    let (mut page, mut left) = (Vec::new(), bytes.min(limits::ANSWER_BYTES));
+    for view in views {
+        if page.len() >= limit.min(limits::SCAN) || view.bytes() > left {
+            return (page, true);
+        }
+        left -= view.bytes();
+        page.push(view);
+    }
+    (page, false)
+}
+
+/// A view for [`ScanDetail::Paths`].
+fn bare_view(path: &Name, revision: Revision) -> ConfigView {
+    ConfigView {
+        path: path.clone(),
+        version: Version(0),
+        revision,
+        updated: WallMs(0),
+        deleted: false,
+        content_type: String::new(),
+        size: 0,
+        value: None,
     }
 }
