@@ -63,7 +63,7 @@
 //!   answer to a round. A relayed call has no witness.
 //! - **Clients and routers** have no replica. One that reads several shards names the vote that it expects, asks the
 //!   replica's node for that vote at the same time, and keeps the answer only if the two are equal. `L` need not trust
-//!   it: a client that skips the check only gives itself a stale read.
+//!   it: a client that skips the check only gives itself a stale read. The gateway on `L`'s own node does the same.
 //! - **Keep-alives** always wait for a round. They renew a session from their arrival at `L`, and a witness says
 //!   nothing about that moment.
 //!

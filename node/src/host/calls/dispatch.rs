@@ -86,7 +86,10 @@ impl Host {
 
     fn dispatch(&self, peer: &Peer, body: Body, mut reply: Replier) {
         let (witness, body) = match body {
-            Body::Witnessed(witness, call) => (Some((peer.node, witness)), call.into()),
+            // The node's own client collects the vote from another node, as any client does.
+            Body::Witnessed(witness, call) => {
+                (Some((peer.node.filter(|node| *node != self.cx.parts.node), witness)), call.into())
+            }
             body => (None, body),
         };
         let (credential, purpose, mut body) = match body {

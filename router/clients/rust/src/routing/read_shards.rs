@@ -41,13 +41,13 @@ impl ShardRouter {
         let (routes, began) = (self.routes(), Instant::now());
         let read =
             async |request| Ok::<_, Error>(self.run(request, timeout.saturating_sub(began.elapsed())).await?.response);
-        // A node's own client has the votes of its replicas.
-        let collects = self.witnesses.get().is_none() && routes.map().roster.cluster_version >= ClusterVersion::LATEST;
+        let places = self.witness_places(&routes, &requests);
+        let collects =
+            routes.map().roster.cluster_version >= ClusterVersion::LATEST && places.iter().any(Option::is_some);
         let Some(lineage) = routes.map().lineage().filter(|_| collects) else {
             return try_join_all(requests.into_iter().map(read)).await;
         };
 
-        let places = witness_places(&routes, &requests);
         let mut groups: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
         places.iter().flatten().for_each(|(group, node)| groups.entry(*node).or_default().push(*group));
         let ask = |(node, groups): (&NodeId, &Vec<GroupId>)| {
@@ -74,22 +74,27 @@ impl ShardRouter {
         }
         try_join_all(confirmed).await
     }
-}
 
-/// For each linearizable read, a follower of its group on a node that gets one of the other requests, if there is one.
-fn witness_places(routes: &RouteTable, requests: &[ShardRequest]) -> Vec<Option<Place>> {
-    let groups = Vec::from_iter(requests.iter().map(|request| {
-        let target = request.target().filter(|_| matches!(request.operation(), Some(Op::Read(_) | Op::Marked(_))))?;
-        Some(routes.resolve(target)?.0)
-    }));
-    let leaders = BTreeSet::from_iter(groups.iter().flatten().filter_map(|group| group.leader()));
-    let places = groups.into_iter().map(|group| {
-        // In a larger group, two votes are no quorum.
-        let group = group.filter(|group| group.replicas.len() <= 3)?;
-        let node = group.replicas.iter().find(|node| Some(**node) != group.leader() && leaders.contains(node))?;
-        Some((group.id, *node))
-    });
-    places.collect()
+    /// For each linearizable read, a follower of its group on a node that gets one of the other requests, if there is one.
+    /// A node's own client needs none where its own replica is a witness.
+    fn witness_places(&self, routes: &RouteTable, requests: &[ShardRequest]) -> Vec<Option<Place>> {
+        let groups = Vec::from_iter(requests.iter().map(|request| {
+            let target =
+                request.target().filter(|_| matches!(request.operation(), Some(Op::Read(_) | Op::Marked(_))))?;
+            Some(routes.resolve(target)?.0)
+        }));
+        let leaders = BTreeSet::from_iter(groups.iter().flatten().filter_map(|group| group.leader()));
+        let places = groups.into_iter().map(|group| {
+            // In a larger group, two votes are no quorum.
+            let group = group.filter(|group| group.replicas.len() <= 3)?;
+            if self.own_witness(group.id, group.leader()?).is_some() {
+                return None;
+            }
+            let node = group.replicas.iter().find(|node| Some(**node) != group.leader() && leaders.contains(node))?;
+            Some((group.id, *node))
+        });
+        places.collect()
+    }
 }
 
 impl KnownVotes {

@@ -20,8 +20,12 @@ pub fn set_witnesses(client: &Client, witnesses: Witnesses) {
 impl Routing {
     /// Returns the witness for a call, if it is a linearizable read and there is one.
     pub(super) fn witness(&self, to: NodeId, body: &Body) -> Option<Witness> {
-        let witnesses = self.witnesses.get()?;
         let (group, Op::Read(_) | Op::Marked(_)) = shard_call(body)? else { return None };
-        witnesses(group, to)
+        self.own_witness(group, to)
+    }
+
+    /// Returns the vote of this node's replica of a group, if the leader on that node can use it.
+    pub(super) fn own_witness(&self, group: GroupId, leader: NodeId) -> Option<Witness> {
+        self.witnesses.get()?(group, leader)
     }
 }
