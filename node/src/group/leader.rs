@@ -203,13 +203,15 @@ impl Leader {
         commands.len() > 0 && (commands.lazy_until.is_none() || !txn_waiters.is_empty())
     }
 
-    /// The time for which lazy commands still wait for others.
+    /// The time for which lazy commands or notices still wait for others.
     pub(crate) fn lazy_wait(&self, now: Duration) -> Option<Duration> {
-        self.queues.commands.lazy_until.map(|until| until.saturating_sub(now))
+        let until = self.queues.commands.lazy_until.into_iter().chain(self.shard_calls.gathers_until).min()?;
+        Some(until.saturating_sub(now))
     }
 
     /// The calls to other shards that are to start now.
-    pub(crate) fn take_shard_calls(&mut self) -> Vec<ShardCall> {
+    pub(crate) fn take_shard_calls(&mut self, now: Duration) -> Vec<ShardCall> {
+        self.shard_calls.send_gathered(now);
         self.shard_calls.take()
     }
 
@@ -288,7 +290,7 @@ impl Leader {
         ended.sort_unstable();
         ended.dedup();
         for id in ended {
-            self.shard_calls.finish_txns(machine.pending_notices(id));
+            self.shard_calls.txn_ended(id, machine.pending_notices(id), now);
             for (since, blocked) in self.queues.txn_waiters.take_blocked_by(id) {
                 match blocked {
                     HeldRequest::Write(request) => self.admit_since(machine, request, since, now, wall),

@@ -318,7 +318,7 @@ impl Runner {
         if wave == Some(Wave::Full) {
             self.propose(state, now).await;
         }
-        self.start_shard_calls(state);
+        self.start_shard_calls(state, now);
         self.pace(state);
     }
 
@@ -397,9 +397,9 @@ impl Runner {
         Question { group: *id, replica: *replica_id, term, members: raft.membership(), log: log.clone() }
     }
 
-    fn start_shard_calls(&mut self, state: &mut State) {
+    fn start_shard_calls(&mut self, state: &mut State, now: Duration) {
         let Role::Leading(leader) = &mut state.role else { return };
-        for call in leader.take_shard_calls() {
+        for call in leader.take_shard_calls(now) {
             let (client, own, number) = (self.client.clone(), self.group.id, state.leader);
             state.shard_calls.push(Box::pin(async move {
                 let result = run_shard_call(&client, own, &call).await;

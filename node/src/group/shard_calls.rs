@@ -28,6 +28,9 @@ const ATTACHES: usize = 4_096;
 const FINISHES: usize = 1_024;
 /// The most aborts of transactions that are sent at once. Others are not sent: a shard with a prepared part asks.
 const ABORTS: usize = 1_024;
+/// How long commits are gathered whose coordinators tell the other shards themselves. These notices only clean up, and
+/// together they share messages and wake-ups.
+const GATHERING: Duration = Duration::from_millis(20);
 /// How long one call may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -68,6 +71,11 @@ pub(crate) struct ShardCalls {
     drops: BTreeMap<ShardId, Drops>,
     finishes: VecDeque<DecisionNotice>,
     finishes_in_flight: usize,
+    /// The transactions whose coordinators have sent their commits to all shards, until they are applied here.
+    announced: random::Set<TxnId>,
+    /// The notices of those transactions, and when they are sent.
+    gathered: Vec<DecisionNotice>,
+    pub(super) gathers_until: Option<Duration>,
     aborts_in_flight: usize,
 }
 
@@ -97,6 +105,29 @@ impl ShardCalls {
     pub(crate) fn finish_txns(&mut self, notices: Vec<DecisionNotice>) {
         self.finishes.extend(notices);
         self.fill();
+    }
+
+    /// Notes that the coordinator of a transaction has sent its commit to the other shards, too.
+    pub(crate) fn note_announced(&mut self, id: TxnId) {
+        self.announced.insert(id);
+    }
+
+    /// Sends the notices of a transaction that has just ended here, or gathers them if they only clean up.
+    pub(crate) fn txn_ended(&mut self, id: TxnId, notices: Vec<DecisionNotice>, now: Duration) {
+        if self.announced.remove(&id) {
+            self.gathered.extend(notices);
+            self.gathers_until.get_or_insert(now + GATHERING);
+        } else {
+            self.finish_txns(notices);
+        }
+    }
+
+    /// Sends the gathered notices, if their time has come.
+    pub(crate) fn send_gathered(&mut self, now: Duration) {
+        if self.gathers_until.take_if(|until| *until <= now).is_some() {
+            let notices = std::mem::take(&mut self.gathered);
+            self.finish_txns(notices);
+        }
     }
 
     /// Sends aborts, each once. They take no place from the commits, even if very many are for a shard that does not
@@ -277,6 +308,25 @@ mod tests {
         }
         calls.abort_txns(vec![notice(7, None)]);
         assert_eq!(calls.take().len(), 1, "there is room again");
+    }
+
+    #[test]
+    fn only_the_notices_of_announced_commits_wait_for_each_other() {
+        let key = Key::config(Name::new("p").expect("a short name"));
+        let id = |n| TxnId::new(WallMs(n), 0);
+        let notice = |n| {
+            let finish = FinishTxn { id: id(n), key: key.clone(), success: Some(true) };
+            DecisionNotice { finish, record: key.clone() }
+        };
+        let mut calls = ShardCalls::default();
+        [1, 3].into_iter().for_each(|n| calls.note_announced(id(n)));
+        for n in 1..=3 {
+            calls.txn_ended(id(n), vec![notice(n)], Duration::from_millis(n));
+        }
+        calls.send_gathered(GATHERING);
+        assert_eq!(calls.take(), [ShardCall::FinishTxn(notice(2))]);
+        calls.send_gathered(GATHERING + Duration::from_millis(1));
+        assert_eq!(calls.take(), [1, 3].map(|n| ShardCall::FinishTxn(notice(n))));
     }
 
     #[test]

@@ -19,6 +19,10 @@ use std::{
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+/// A wake-up is dropped if one of this many before it in the batch is for the same task. A call to several shards gets
+/// one for each answer, and each could cost a switch of threads.
+const RECENT: usize = 4;
+
 thread_local! {
     static THREAD: ThreadId = thread::current().id();
     /// `None` on a thread that sends its wake-ups at once.
@@ -106,7 +110,10 @@ impl TaskWaker {
         // This fails only while the thread ends, and the task is then woken at once.
         let _ = BATCH.try_with(|batch| {
             if let Some(batch) = &mut *batch.borrow_mut() {
-                batch.wakers.extend(std::mem::replace(&mut now, batch.sender.take()));
+                let held = std::mem::replace(&mut now, batch.sender.take());
+                let is_new = |held: &Waker| !batch.wakers.iter().rev().take(RECENT).any(|other| other.will_wake(held));
+                let held = held.filter(is_new);
+                batch.wakers.extend(held);
             }
         });
         if let Some(waker) = now {

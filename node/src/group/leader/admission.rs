@@ -148,7 +148,11 @@ impl Leader {
     fn queue_end_of_txn(&mut self, machine: &Machine, id: TxnId, command: Command, reply: Replier, now: Duration) {
         let unlocks = machine.in_flight(id) == Some(id) && self.queues.txn_waiters.ending.insert(id);
         let lazy_for = match &command {
-            Command::DecideTxn(decision) => (decision.commit.is_some() && machine.is_staged(id)).then_some(LAZY_END),
+            Command::DecideTxn(decision) if decision.commit.is_some() && machine.is_staged(id) => {
+                self.shard_calls.note_announced(id);
+                Some(LAZY_END)
+            }
+            Command::DecideTxn(_) => None,
             Command::ApplyTxn(apply) => apply.success.map(|_| LAZY_END),
             _ => (!unlocks).then_some(LAZY_CLEANUP),
         };
