@@ -200,7 +200,8 @@ impl Endpoint {
             io::ErrorKind::AddrInUse => BindError::InUse(address),
             _ => BindError::Bind { address, source },
         };
-        let runtime = settings::runtime();
+        let endpoint = settings::endpoint(identity, &config, is_tunneled);
+        let runtime = settings::runtime(&endpoint);
         let socket = match carrier {
             Carrier::Udp(address) => {
                 let udp = settings::socket(address).map_err(bind)?;
@@ -211,7 +212,6 @@ impl Endpoint {
             }
             Carrier::Tunnel(socket) => socket,
         };
-        let endpoint = settings::endpoint(identity, is_tunneled);
         let quic = quinn::Endpoint::new_with_abstract_socket(endpoint, server, socket, runtime);
         let quic = quic.map_err(bind)?;
         let hello = Hello { version: VERSION, cluster: cluster.to_owned(), node, boot: rand::random() };

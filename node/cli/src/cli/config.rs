@@ -215,7 +215,7 @@ pub(super) async fn run(args: ConfigArgs) -> Result<ExitCode, Failure> {
         ConfigCommand::Set(set) => self::set(set, server).await,
         ConfigCommand::Edit(edit) => edit::run(&edit, &server.connect().await?, format).await,
         ConfigCommand::Rm(rm) => self::rm(&rm, server).await,
-        ConfigCommand::Export(export) => export::run(&export, &server.connect().await?).await,
+        ConfigCommand::Export(export) => export::run(&export, &server.connect_for_bulk().await?).await,
         ConfigCommand::Import(import) => import::run(&import, server).await,
         ConfigCommand::Ls(ls) => self::ls(&ls, &server.connect().await?, format).await,
         ConfigCommand::Log(log) => self::log(&log, &server.connect().await?, format).await,

@@ -61,9 +61,18 @@ pub(crate) struct Server {
     #[arg(short, long, env = "WARDLOCK_OUTPUT", value_name = "FORMAT", value_enum, default_value_t, global = true,
           help_heading = HEADING)]
     pub(crate) output: Format,
+
+    /// Whether the command sends or receives many megabytes.
+    #[arg(skip)]
+    is_bulk: bool,
 }
 
 impl Server {
+    /// Connects for a command that sends or receives many megabytes.
+    pub(super) async fn connect_for_bulk(&self) -> Result<Client, Failure> {
+        Server { is_bulk: true, ..self.clone() }.connect().await
+    }
+
     /// Connects.
     ///
     /// # Errors
@@ -154,6 +163,9 @@ impl Server {
         // The client reports its fallback to TCP. A command logs nothing else, unless `WARDLOCK_LOG` asks for it.
         log::start("wardlock_client::connect=info,wardlock_link::log_queue=error");
         let mut builder = Client::builder().on_current_runtime();
+        if !self.is_bulk {
+            builder = internal::for_few_calls(builder);
+        }
         if let Some(cluster) = &self.cluster {
             builder = builder.cluster(cluster);
         }

@@ -57,6 +57,13 @@ pub struct ClientBuilder {
     identity: Option<Identity>,
     timeout: Duration,
     is_background: bool,
+    link: LinkConfig,
+}
+
+/// Prepares a client for a process that makes only a few small calls, so that it connects faster.
+pub fn for_few_calls(mut builder: ClientBuilder) -> ClientBuilder {
+    builder.link.probes_mtu = false;
+    builder
 }
 
 impl Client {
@@ -82,6 +89,7 @@ impl ClientBuilder {
             identity: None,
             timeout: Duration::from_secs(10),
             is_background: true,
+            link: LinkConfig::default(),
         }
     }
 
@@ -147,7 +155,7 @@ impl ClientBuilder {
     fn connect_here(self, seeds: Vec<String>) -> BoxFuture<'static, Result<Client, ConnectError>> {
         Box::pin(async move {
             let identity = self.load_identity()?;
-            let endpoint = Arc::new(Endpoint::client(&identity, &self.cluster, LinkConfig::default())?);
+            let endpoint = Arc::new(Endpoint::client(&identity, &self.cluster, self.link)?);
             let (began, client) = (Instant::now(), Client::with_dialer(endpoint.clone(), seeds));
             client.connected(self.timeout).await?;
             // Their handshakes are nearly done, and a first call that finds no connection backs off for longer.

@@ -124,6 +124,7 @@ pub mod internal {
         clock::less_drift,
         connect::{
             address::split_host_port,
+            for_few_calls,
             gateway::fetch,
             settings::{list_items, variable},
         },

@@ -150,7 +150,9 @@ impl Handshake<'_> {
         // The caller's runtime may have no I/O driver.
         let _entered = self.shared.runtime.enter();
         own.set_port(0);
-        quinn::Endpoint::new(EndpointConfig::default(), None, settings::socket(own)?, settings::runtime())
+        let config = EndpointConfig::default();
+        let runtime = settings::runtime(&config);
+        quinn::Endpoint::new(config, None, settings::socket(own)?, runtime)
     }
 
     /// Promise 2: the peer may have come back between two datagrams of the own port.

@@ -40,6 +40,9 @@ pub struct LinkConfig {
     pub idle_timeout: Duration,
     /// How often an idle connection sends a keep-alive. Default 1 s.
     pub keep_alive: Duration,
+    /// Whether connections search for the largest datagram that their path carries. That takes a dozen probes each,
+    /// which a process with only a few small calls does not earn back. Default true.
+    pub probes_mtu: bool,
 }
 
 impl Default for LinkConfig {
@@ -49,6 +52,7 @@ impl Default for LinkConfig {
             handshake_timeout: Duration::from_secs(4),
             idle_timeout: Duration::from_secs(4),
             keep_alive: Duration::from_secs(1),
+            probes_mtu: true,
         }
     }
 }
@@ -63,7 +67,10 @@ const NODE_WINDOW: u32 = 16 << 20;
 
 /// The largest datagram of a node, if its network has jumbo frames. The library hands the kernel ten at once, which
 /// together must stay below 64 KiB.
-pub(super) const NODE_DATAGRAM_BYTES: u16 = 6_400;
+const NODE_DATAGRAM_BYTES: u16 = 6_400;
+
+/// The size that every path carries, by the rules of QUIC.
+const MIN_DATAGRAM_BYTES: u16 = 1_200;
 
 /// The number of packets that a peer may receive before it must acknowledge them at once.
 const UNACKNOWLEDGED_PACKETS: u32 = 10;
@@ -96,8 +103,10 @@ fn transport(identity: &Identity, config: &LinkConfig, window: u32) -> Result<Ar
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(window))
         .send_window(u64::from(NODE_WINDOW));
-    // A client may be behind a tunnel, which takes only datagrams of the usual size.
-    if identity.node().is_some() {
+    if !config.probes_mtu {
+        transport.mtu_discovery_config(None);
+    } else if identity.node().is_some() {
+        // A client may be behind a tunnel, which takes only datagrams of the usual size.
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(NODE_DATAGRAM_BYTES);
         transport.mtu_discovery_config(Some(discovery));
@@ -135,7 +144,7 @@ pub(super) fn client(identity: &Identity, config: &LinkConfig) -> Result<ClientC
 /// Returns the endpoint's configuration. A restarted node must tell its peers at once that their connections are gone,
 /// so that they need not wait for the timeout. So the key of its resets and the prefix of its connection ids must not
 /// change at a restart: both are derived from its private key.
-pub(super) fn endpoint(identity: &Identity, is_tunneled: bool) -> EndpointConfig {
+pub(super) fn endpoint(identity: &Identity, link: &LinkConfig, is_tunneled: bool) -> EndpointConfig {
     let suite = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13();
     let secrets = (identity.derived_secret(b"wardlock quic reset"), identity.derived_secret(b"wardlock quic ids"));
     let mut config = match (suite, secrets) {
@@ -149,10 +158,14 @@ pub(super) fn endpoint(identity: &Identity, is_tunneled: bool) -> EndpointConfig
         }
         _ => EndpointConfig::default(),
     };
-    // A tunnel takes only datagrams of the usual size.
-    if !is_tunneled {
-        config.max_udp_payload_size(NODE_DATAGRAM_BYTES).expect("the size is within the bounds of QUIC");
-    }
+    // The peer probes up to this size.
+    let largest = match (link.probes_mtu, is_tunneled) {
+        (false, _) => MIN_DATAGRAM_BYTES,
+        // A tunnel takes only datagrams of the usual size.
+        (true, true) => return config,
+        (true, false) => NODE_DATAGRAM_BYTES,
+    };
+    config.max_udp_payload_size(largest).expect("the size is within the bounds of QUIC");
     config
 }
 
@@ -203,10 +216,11 @@ pub(super) fn report_small_buffer(socket: &UdpSocket) {
     }
 }
 
-/// Returns the runtime for the QUIC library's sockets and tasks.
-pub(super) fn runtime() -> Arc<dyn quinn::Runtime> {
+/// Returns the runtime for the sockets and tasks of an endpoint with this configuration.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "the library's own socket needs no size"))]
+pub(super) fn runtime(config: &EndpointConfig) -> Arc<dyn quinn::Runtime> {
     #[cfg(target_os = "linux")]
-    let runtime = super::socket::LinkRuntime;
+    let runtime = super::socket::LinkRuntime { datagram_bytes: config.get_max_udp_payload_size() as usize };
     #[cfg(not(target_os = "linux"))]
     let runtime = quinn::TokioRuntime;
     Arc::new(runtime)

@@ -31,7 +31,6 @@ use tokio::{
     runtime::Handle,
 };
 
-use super::settings::NODE_DATAGRAM_BYTES;
 use crate::{LogThrottle, log_queue};
 
 /// The error for a datagram that is too large, which is normal while QUIC probes the MTU.
@@ -42,7 +41,10 @@ const FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// The tokio runtime, with the sockets of this module.
 #[derive(Debug)]
-pub(super) struct LinkRuntime;
+pub(super) struct LinkRuntime {
+    /// The largest datagram that the endpoint receives.
+    pub(super) datagram_bytes: usize,
+}
 
 impl Runtime for LinkRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
@@ -56,7 +58,9 @@ impl Runtime for LinkRuntime {
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         let state = UdpSocketState::new((&socket).into())?;
         let io = registered(socket, Interest::READABLE)?;
-        Ok(Arc::new(Socket { state, io, full: AtomicBool::new(false), runtime: Handle::current() }))
+        // The library sizes its buffers for this many of the largest datagrams. The kernel joins at most 64 KiB.
+        let receive_segments = state.gro_segments().min((64_usize << 10).div_ceil(self.datagram_bytes));
+        Ok(Arc::new(Socket { state, receive_segments, io, full: AtomicBool::new(false), runtime: Handle::current() }))
     }
 
     fn now(&self) -> Instant {
@@ -68,6 +72,7 @@ impl Runtime for LinkRuntime {
 struct Socket {
     io: AsyncFd<UdpSocket>,
     state: UdpSocketState,
+    receive_segments: usize,
     /// Whether a send has found the socket full since the last wait.
     full: AtomicBool,
     /// The runtime that polls the socket. That of a connection may have no I/O driver.
@@ -130,9 +135,8 @@ impl AsyncUdpSocket for Socket {
         self.state.max_gso_segments()
     }
 
-    /// The library sizes its buffers for this many of the largest datagrams. The kernel joins at most 64 KiB.
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments().min((64_usize << 10).div_ceil(NODE_DATAGRAM_BYTES.into()))
+        self.receive_segments
     }
 
     fn may_fragment(&self) -> bool {

@@ -83,7 +83,7 @@ pub(super) async fn run(args: &ApplyArgs, server: &Server) -> Result<ExitCode, F
     if saved.is_empty() && !(args.dry_run && args.prefix.is_empty()) {
         return Err(input.failure(format!("the backup has no value with the prefix {:?}", args.prefix)));
     }
-    let client = server.connect().await?;
+    let client = server.connect_for_bulk().await?;
     check_origin(args, &header, &client).await?;
     let how = Comparison { source: "backup", prefix: &args.prefix, prune: args.prune, with_diffs: args.diff };
     let comparing = Difference::find(&client, saved, &how);

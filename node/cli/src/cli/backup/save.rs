@@ -303,7 +303,7 @@ fn write_stream(stream: &mut File, mut backup: &File) -> io::Result<()> {
 async fn save(args: &SaveArgs, server: &Server, packing: &Packing, file: Option<File>) -> Result<Saved, Failure> {
     let cannot_write = |error| args.cannot_write(error);
     let file = file.map_or_else(memory_file, Ok).map_err(cannot_write)?;
-    let client = server.connect().await?;
+    let client = server.connect_for_bulk().await?;
     let progress = Cell::new(None);
     let line = || match progress.get() {
         Some(Progress { values, total, bytes }) => {

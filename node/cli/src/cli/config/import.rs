@@ -138,7 +138,7 @@ async fn change(
     how: &Comparison<'_>,
     consent: &Consent,
 ) -> Result<ExitCode, Failure> {
-    let client = server.connect().await?;
+    let client = server.connect_for_bulk().await?;
     let comparing = with_progress(|| "comparing".to_owned(), Difference::find(&client, wanted, how));
     let difference = comparing.await.map_err(Failure::error)?;
     let (changes, batches) = (&difference.changes, Batches::of(&difference.changes));

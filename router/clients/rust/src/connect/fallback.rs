@@ -18,7 +18,7 @@ use tokio_tungstenite::{
 };
 use wardlock_link::{
     log_queue,
-    quic::{Endpoint, LinkConfig, Tunnel},
+    quic::{Endpoint, Tunnel},
     random,
     tls::Identity,
 };
@@ -120,7 +120,7 @@ async fn through_tunnel(
 ) -> Result<Client, String> {
     let first = gateway.tunnel(identity).await?;
     let (endpoint, tunnel) =
-        Endpoint::tunneled(identity, &builder.cluster, LinkConfig::default()).map_err(|error| error.to_string())?;
+        Endpoint::tunneled(identity, &builder.cluster, builder.link.clone()).map_err(|error| error.to_string())?;
     tokio::spawn(keep_open(tunnel, first, gateway.clone(), identity.clone()));
     let client = Client::with_dialer(Arc::new(endpoint), nodes.iter().copied().map(Tunnel::seed));
     client.connected(builder.timeout).await.map_err(|error| error.to_string())?;
