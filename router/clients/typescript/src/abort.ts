@@ -1,6 +1,7 @@
+import { BusySet } from "./busy-map.js";
 import { afterReading } from "./time.js";
 
-const listeners = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
+const listeners = new WeakMap<AbortSignal, BusySet<(reason: unknown) => void>>();
 
 /**
  * Calls `listener` when `signal` aborts, and returns a function that unsubscribes.
@@ -10,7 +11,7 @@ const listeners = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
  */
 export function onAbort(signal: AbortSignal | undefined, listener: (reason: unknown) => void): () => void {
   if (!signal) return () => {};
-  const subscribed = listeners.get(signal) ?? new Set();
+  const subscribed = listeners.get(signal) ?? new BusySet();
   if (!listeners.has(signal)) {
     listeners.set(signal, subscribed);
     signal.addEventListener("abort", notify, { once: true });

@@ -6,7 +6,7 @@ import { type Guard, PERSISTENT } from "./guard.js";
 import { checkNotHeld, type Hold } from "./holds.js";
 import type { Demand, Pool, Slot } from "./pool.js";
 import { checkDuration, duration, now } from "./time.js";
-import { GIVE_UP } from "./transport.js";
+import { GIVE_UP, overloadError } from "./transport.js";
 
 /** @internal The longest wait of one request. It is below the limits of the API and of `setTimeout`. */
 export const MAX_WAIT = 24 * 24 * 3600 * 1000;
@@ -38,6 +38,8 @@ export interface Claim<Grant, G extends Guard> extends Demand {
   name: string;
   holds: readonly Hold[];
   lockDelay?: number;
+  /** The result of {@link admit}. */
+  patience: number;
   path: string;
   body: object;
   /** Turns the response into a guard, or throws if it is a refusal. */
@@ -47,6 +49,20 @@ export interface Claim<Grant, G extends Guard> extends Demand {
 /** @internal */
 export function notGranted(wait: number, message: string): WardlockError {
   return new WardlockError(wait === 0 ? "held" : "wait-timeout", message);
+}
+
+/**
+ * @internal Returns the time that the caller of an acquire probably has, or throws if the client cannot serve it in that.
+ *
+ * This comes before anything is prepared, so that an overloaded process still has its CPU for the other calls.
+ */
+export function admit({ transport }: Pool, name: string, { signal, wait }: WaitOptions): number {
+  const time = now();
+  const patience = transport.patience.of(time, signal, wait || undefined);
+  if (wait === 0 || signal?.aborted || !transport.isShedding(time, signal, patience)) return patience;
+  transport.reportFailure();
+  transport.report?.({ kind: "waited", name, duration: 0, acquired: false }, captureContext());
+  throw overloadError();
 }
 
 /**
@@ -65,13 +81,12 @@ export async function acquire<Grant, G extends Guard>(
   const grace = wait === 0 ? GIVE_UP : ANSWER_GRACE;
   const waitLeft = () => (Number.isFinite(end) ? Math.min(end - now(), MAX_WAIT) : MAX_WAIT);
   const timeLeft = () => Math.max(waitLeft() + grace, 0);
-  const state: AcquireState = { wait, mayBeApplied: false, isCounted: false };
+  const state: AcquireState = { wait, patience: claim.patience, mayBeApplied: false, isCounted: false };
   /** This is unset while the acquire queues for its names. */
   let reservedAt: number | undefined;
   let guard: G | undefined;
   try {
     if (wait > 0) checkNotHeld(pool, claim.holds);
-    if (wait > 0 && signal && !signal.aborted) pool.transport.throwIfShedding(start);
     while (!guard) {
       const outlastsRequest = waitLeft() === MAX_WAIT;
       reservedAt = undefined;

@@ -29,6 +29,8 @@ export interface CallOptions {
 export interface AcquireState {
   /** The `wait` of the current request. */
   wait: number;
+  /** The time that the caller probably has, or infinity. */
+  readonly patience: number;
   /** The current request may be in the queue, granted, or still on its way. */
   mayBeApplied: boolean;
   /** A gateway has the acquire in its metrics, if it has failed. */
@@ -88,6 +90,8 @@ export interface Call {
   readonly deadline: number;
   /** The time limit that the caller has set, or infinity. A call that cannot keep to it is refused. */
   readonly limit: number;
+  /** The time that the caller probably has, which is at most the limit. */
+  readonly patience: number;
   readonly resolve: (reply: Reply<unknown>) => void;
   readonly reject: (error: unknown) => void;
   /** The id of the attempt that is in flight on the current connection. */

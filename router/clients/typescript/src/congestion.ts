@@ -1,9 +1,9 @@
 /**
  * Sizes a window by what callers are willing to wait.
  *
- * An `AbortSignal` hides its deadline, so the client learns it from the calls that are aborted. While many are, the
- * window shrinks until the cluster answers in half of that time. The excess then stays in the process, where giving up
- * costs nothing.
+ * The window shrinks while answers take more than a fifth of their callers' patience. The rest of that time is for the
+ * queue, the work and the release. If the patience is unknown, the client learns it from the calls that are aborted, and
+ * the window shrinks until the cluster answers in half of it. The excess stays in the process, where it costs little.
  *
  * @module
  */
@@ -16,6 +16,8 @@ const MEMORY = 1000;
 const SIZE_MEMORY = 2000;
 /** The window has room for 16 small calls at least. */
 const MIN_BYTES = 2 ** 16;
+/** A window full of fast answers grows by this share. */
+const GROWTH = 0.25;
 /** With a smaller share of aborted calls, a few impatient callers do not slow down the others. */
 const HEAVY_SHARE = 0.2;
 /** The share is a moving average over about this many calls. */
@@ -24,9 +26,14 @@ const SAMPLES = 64;
 export class Congestion {
   /** The time that the cluster needed for the latest call, without any wait for a lock. */
   latency = 0;
+  /** The time that the latest caller probably has. */
+  patience = Number.POSITIVE_INFINITY;
   readonly #maxBytes: number;
   #bytes: number;
-  #patience = 0;
+  /** The latency without a queue. A distant or slow cluster needs more calls in flight, not fewer. */
+  #baseLatency = Number.POSITIVE_INFINITY;
+  #slowAt = Number.NEGATIVE_INFINITY;
+  #abortedAfter = 0;
   #abortedShare = 0;
   #abortedAt = Number.NEGATIVE_INFINITY;
   #heavyAt = Number.NEGATIVE_INFINITY;
@@ -37,7 +44,7 @@ export class Congestion {
   }
 
   isActive(time: number): boolean {
-    return time - this.#abortedAt < MEMORY || this.#isSmall(time);
+    return time - this.#abortedAt < MEMORY || this.#wasHeavy(time);
   }
 
   /** Whether so many callers have given up lately that those with a signal are likely to have a deadline. */
@@ -50,32 +57,43 @@ export class Congestion {
     return this.#isSmall(time) ? this.#bytes : this.#maxBytes;
   }
 
-  onAnswer(latency: number, bytes: number): void {
+  /** Notes an answer to a call of this size, which was one of `inFlight` bytes. */
+  onAnswer({ latency, bytes, inFlight }: { latency: number; bytes: number; inFlight: number }, time: number): void {
+    const { patience } = this;
     this.latency = latency;
     this.#abortedShare -= this.#abortedShare / SAMPLES;
-    this.#resize(bytes);
+    if (latency < this.#baseLatency || this.size(time) <= MIN_BYTES) this.#baseLatency = latency;
+    const target = Math.max(patience / 5, Math.min(2 * this.#baseLatency, patience / 2));
+    if (latency > target) {
+      if (!this.#isSmall(time)) this.#bytes = inFlight;
+      this.#slowAt = time;
+    }
+    // A pause for garbage collection makes a whole window of answers a little slow, which must not halve the size.
+    const excess = latency / Math.min(target, this.#wasHeavy(time) ? this.#abortedAfter / 2 : target) - 1;
+    this.#resize(excess > 0 ? -bytes * Math.min(excess, 1) : bytes * GROWTH);
   }
 
   /** Notes that a caller has aborted a call of this age. */
   onAbort({ age, bytes, wasSent }: { age: number; bytes: number; wasSent: boolean }, time: number): void {
     // While the cluster answers quickly, a call that was sent has waited for a lock.
     if (age < MIN_PATIENCE || (wasSent && this.latency <= age / 2)) return;
-    if (!this.#isSmall(time)) this.#bytes = this.#maxBytes;
+    this.#bytes = this.size(time);
     this.#abortedAt = time;
-    this.#patience = age;
+    this.#abortedAfter = age;
     this.#abortedShare += (1 - this.#abortedShare) / SAMPLES;
     if (this.#abortedShare > HEAVY_SHARE) this.#heavyAt = time;
-    if (wasSent) this.#resize(bytes);
+    if (wasSent) this.#resize(-bytes / 2);
   }
 
   #isSmall(time: number): boolean {
+    return time - this.#slowAt < SIZE_MEMORY || this.#wasHeavy(time);
+  }
+
+  #wasHeavy(time: number): boolean {
     return time - this.#heavyAt < SIZE_MEMORY;
   }
 
-  /** A window full of slow calls halves the size, and one of fast calls adds a tenth. */
-  #resize(bytes: number): void {
-    const isSlow = this.latency > this.#patience / 2;
-    const size = this.#bytes + (isSlow ? -bytes / 2 : bytes / 10);
-    this.#bytes = Math.min(Math.max(size, MIN_BYTES), this.#maxBytes);
+  #resize(change: number): void {
+    this.#bytes = Math.min(Math.max(this.#bytes + change, MIN_BYTES), this.#maxBytes);
   }
 }

@@ -1,5 +1,6 @@
 import type WebSocket from "ws";
 import { type Attachments, joinMessage, NO_BYTES, splitMessage } from "./attached.js";
+import { BusyMap } from "./busy-map.js";
 import { clearInterval, setImmediate, setInterval } from "./time.js";
 
 const MAX_CALLS = 1000;
@@ -47,7 +48,7 @@ const MALFORMED: Answer = {
 /** One open socket. It sends the calls that are ready in one message, and matches each answer to its call. */
 export class Connection<Call> {
   readonly #socket: WebSocket;
-  readonly #inFlight = new Map<number, Call>();
+  #inFlight = new BusyMap<number, Call>();
   readonly #listener: Listener<Call>;
   readonly #heartbeat: NodeJS.Timeout;
   #outbox: string[] = [];
@@ -94,7 +95,7 @@ export class Connection<Call> {
     this.#socket.close(1000);
     this.#socket.terminate();
     const inFlight = [...this.#inFlight.values()];
-    this.#inFlight.clear();
+    this.#inFlight = new BusyMap();
     this.#listener.onBreak(inFlight, goingAway);
   }
 

@@ -1,5 +1,5 @@
 import { onAbort, pause } from "./abort.js";
-import { acquire, notGranted, type WaitOptions } from "./acquire.js";
+import { acquire, admit, notGranted, type WaitOptions } from "./acquire.js";
 import type { CallOptions } from "./call.js";
 import { hasCode, ignore, messageOf } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
@@ -104,6 +104,7 @@ export class Elections {
     const { candidate = this.#pool.clientId, priority, metadata } = options;
     const leadership = await acquire<Outcome, Leadership>(this.#pool, options, {
       name,
+      patience: admit(this.#pool, name, options),
       names: [`election ${name}`],
       holds: [{ kind: "election", name, mode: "exclusive" }],
       priority,

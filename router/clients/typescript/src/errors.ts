@@ -73,7 +73,10 @@ export function hasCode<Code extends ErrorCode>(
  * of `await using`, an `AggregateError`, and any `cause`, such as that of the `AbortError` of Node.js.
  */
 export function findError(error: unknown, ...codes: ErrorCode[]): WardlockError | undefined {
-  const errors = new Set([error]);
+  // These are the usual cases, and an overloaded client meets them with each refusal.
+  if (error === undefined) return undefined;
+  if (error instanceof WardlockError) return codes.includes(error.code) ? error : undefined;
+  const errors = new Set<unknown>([error]);
   for (const each of errors) {
     // Its own cause does not count: an `outcome-unknown` must not pass for the `unavailable` that led to it.
     if (each instanceof WardlockError) {

@@ -1,5 +1,5 @@
 import { onAbort, within } from "./abort.js";
-import { ANSWER_GRACE, acquire, type Claim, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
+import { ANSWER_GRACE, acquire, admit, type Claim, isRefusal, MAX_WAIT, type WaitOptions } from "./acquire.js";
 import type { CallOptions } from "./call.js";
 import { ignore, WardlockError } from "./errors.js";
 import { Guard, PERSISTENT } from "./guard.js";
@@ -247,6 +247,10 @@ export class LockSet extends Guard {
   }
 }
 
+function nameOf(member: SetMember): string {
+  return typeof member === "string" ? member : member.name;
+}
+
 function modeOf({ mode, permits }: LockOptions): LockMode {
   return mode ?? (permits ? "semaphore" : "exclusive");
 }
@@ -384,6 +388,7 @@ export class Locks {
       name,
       names: [`lock ${name}`],
       holds: [holdOf(name, {})],
+      patience: Number.POSITIVE_INFINITY,
       terms: `job ${atLeast}`,
       path: route`/jobs/${name}/acquire`,
       body: { timeout: duration(lease), atLeast: duration(atLeast) },
@@ -400,6 +405,8 @@ export class Locks {
     const { mode, permits, hierarchy, lease, priority, lockDelay, metadata } = options;
     checkDuration("lease", lease, MIN_LEASE);
     checkDuration("lockDelay", lockDelay);
+    const name = Array.isArray(target) ? target.map(nameOf).join() : (target as string);
+    const patience = admit(this.#pool, name, options);
     const terms = { timeout: duration(lease), priority, lockDelay: duration(lockDelay), metadata, hierarchy };
     const leased = (guard: Guard, firstSentAt: number, waitedMs: number) => {
       if (lease) guard.expireAt(firstSentAt + lessDrift(waitedMs + lease));
@@ -407,12 +414,12 @@ export class Locks {
     };
 
     if (!Array.isArray(target)) {
-      const name = target as string;
       const hold = holdOf(name, options);
       return acquire<Grant, Guard>(this.#pool, options, {
         name,
         names: [`lock ${name}`],
         holds: [hold],
+        patience,
         lockDelay,
         root: hold.hierarchy ? `root ${name.slice(0, name.indexOf("}") + 1)}` : undefined,
         terms: `${mode} ${permits} ${priority} ${hierarchy}`,
@@ -431,11 +438,11 @@ export class Locks {
         ? { lockName: member, mode, permits }
         : { lockName: member.name, mode: member.mode, permits: member.permits },
     );
-    const name = locks.map(({ lockName }) => lockName).join();
     return acquire<{ locks: (Grant & { lockName: string })[]; waitedMs: number }, Guard>(this.#pool, options, {
       name,
       names: locks.map(({ lockName }) => `lock ${lockName}`),
       holds: locks.map((member) => holdOf(member.lockName, member)),
+      patience,
       lockDelay,
       terms: JSON.stringify([locks, priority]),
       priority,

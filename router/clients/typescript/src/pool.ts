@@ -14,6 +14,7 @@
  */
 
 import { onAbort } from "./abort.js";
+import { BusyMap } from "./busy-map.js";
 import type { Ending } from "./ending.js";
 import { WardlockError } from "./errors.js";
 import { Queue } from "./queue.js";
@@ -83,7 +84,7 @@ export class Pool {
   /** The only session, if the pool is an explicit one. */
   readonly explicit: LiveSession | undefined;
   readonly #sessions: Sessions;
-  readonly #usages = new Map<string, Usage>();
+  readonly #usages = new BusyMap<string, Usage>();
   /** Has those that wait because the explicit session is full. */
   readonly #full = new Usage();
   #tries = 0;

@@ -23,19 +23,26 @@ export class Queue<T> {
   add(item: T, priority = 0): () => void {
     let previous = this.#tail;
     while (previous && previous.priority < priority) previous = previous.previous;
-    const link = { item, priority, previous, next: previous ? previous.next : this.#head };
+    const link: Link<T> = { item, priority, previous, next: previous ? previous.next : this.#head };
     this.#join(link, link.next);
     this.#join(previous, link);
     this.size++;
     return () => {
       this.size--;
       this.#join(link.previous, link.next);
+      // A dead link in the old generation would keep all later items alive until the next full garbage collection.
+      link.previous = undefined;
+      link.next = undefined;
     };
   }
 
   /** The current item may be removed during the iteration. */
   *[Symbol.iterator](): Iterator<T> {
-    for (let link = this.#head; link; link = link.next) yield link.item;
+    for (let link = this.#head; link;) {
+      const { item, next } = link;
+      yield item;
+      link = next;
+    }
   }
 
   #join(previous: Link<T> | undefined, next: Link<T> | undefined): void {

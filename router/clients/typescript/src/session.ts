@@ -8,6 +8,7 @@
  */
 
 import { randomUUID } from "node:crypto";
+import { BusyMap } from "./busy-map.js";
 import type { Request } from "./call.js";
 import { Ending } from "./ending.js";
 import { hasCode, messageOf, WardlockError } from "./errors.js";
@@ -57,7 +58,7 @@ export class LiveSession {
   readonly #usable = new AbortController();
   readonly #life = new AbortController();
   /** The guards that are not lost, each with the number of keep-alives that were sent before it was granted. */
-  readonly #guards = new Map<Guard, number>();
+  readonly #guards = new BusyMap<Guard, number>();
   /** The `seq` of each call that is still needed. */
   readonly #needed = new Set<number>();
   #lastSeq = 0;

@@ -12,6 +12,7 @@
 
 import { randomUUID } from "node:crypto";
 import { onAbort } from "./abort.js";
+import { BusySet } from "./busy-map.js";
 import {
   type Call,
   type CallOptions,
@@ -29,6 +30,7 @@ import type { Answer } from "./connection.js";
 import type { Ending } from "./ending.js";
 import { fromProblem, messageOf, type Problem, WardlockError } from "./errors.js";
 import { Link } from "./link.js";
+import { Patience } from "./patience.js";
 import type { Settings } from "./settings.js";
 import { MAX_SILENCE } from "./stream.js";
 import { afterReading, checkDuration, keepingProcess, MAX_BACKOFF, now, randomBetween } from "./time.js";
@@ -52,9 +54,10 @@ const MAX_LIMIT = 3_600_000;
 
 export class Transport {
   readonly report: Settings["report"];
+  readonly patience = new Patience();
   readonly #settings: Settings;
   readonly #link: Link<Call>;
-  readonly #calls = new Set<Call>();
+  readonly #calls = new BusySet<Call>();
   readonly #outlet: Outlet<Call> = {
     start: (call) => this.#attempt(call),
     refuse: (call) => call.reject(overloadError()),
@@ -128,6 +131,8 @@ export class Transport {
       const startedAt = now();
       const retry = request.retry ?? (method === "GET" ? "harmless" : "change");
       const hasLimit = request.timeout !== undefined && timeout < MAX_LIMIT && retry !== "persistent";
+      const limit = hasLimit ? timeout : Number.POSITIVE_INFINITY;
+      const patience = acquire?.patience ?? this.patience.of(startedAt, retry === "persistent" ? undefined : signal);
       const leaveSignal = onAbort(signal, (reason) => {
         window?.onAbort(call);
         this.#giveUp(call, reason);
@@ -154,7 +159,8 @@ export class Transport {
         bytes: json.length + (request.attached?.length ?? 0) + CALL_OVERHEAD_BYTES,
         startedAt,
         deadline: startedAt + timeout,
-        limit: hasLimit ? timeout : Number.POSITIVE_INFINITY,
+        limit,
+        patience: Math.min(patience, limit),
         sentAt: startedAt,
         resolve: (reply) => {
           finish();
@@ -184,9 +190,9 @@ export class Transport {
     this.#link.reportFailure();
   }
 
-  /** Refuses a waiting acquire with a signal before it has cost anything, if it would be refused later. */
-  throwIfShedding(time: number): void {
-    if (this.#waits.isShedding(time)) throw overloadError();
+  /** Whether a waiting acquire would be refused. */
+  isShedding(time: number, signal: AbortSignal | undefined, patience: number): boolean {
+    return this.#waits.isShedding(time, signal, patience);
   }
 
   throwIfClosed(): void {
@@ -401,6 +407,11 @@ export class Transport {
   }
 }
 
-function overloadError(): WardlockError {
-  return new WardlockError("unavailable", "the client is overloaded, and did not send the call");
+/** The error has no stack trace, which would take most of the time of a refusal, and would show no caller. */
+export function overloadError(): WardlockError {
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", 0);
+  const error = new WardlockError("unavailable", "the client is overloaded, and did not send the call");
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  return error;
 }

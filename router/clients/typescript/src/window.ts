@@ -1,3 +1,4 @@
+import { BusySet } from "./busy-map.js";
 import { Congestion } from "./congestion.js";
 import { Queue } from "./queue.js";
 import { now, sleep } from "./time.js";
@@ -6,6 +7,10 @@ import { now, sleep } from "./time.js";
 const TURN_OF_OLDEST = 16;
 /** The longest time for which an unanswered wait counts as work of the cluster. */
 const MAX_HOLD = 200;
+/** A queue whose oldest call is this old when an answer arrives is a backlog, and no longer a burst. */
+const MIN_BACKLOG_AGE = 25;
+/** Refusals keep the queue short, so it counts as a backlog for this much longer. */
+const BACKLOG_MEMORY = 500;
 
 interface Windowed {
   readonly request: { readonly signal?: AbortSignal };
@@ -13,6 +18,8 @@ interface Windowed {
   readonly startedAt: number;
   /** The time limit that the caller has set, or infinity. */
   readonly limit: number;
+  /** The time that the caller probably has, or infinity. */
+  readonly patience: number;
   /** This is set while the call queues. */
   leaveQueue?: () => void;
 }
@@ -37,10 +44,13 @@ export class Window<Call extends Windowed> {
   readonly #congestion: Congestion;
   readonly #outlet: Outlet<Call>;
   readonly #probe: ((call: Call) => Promise<unknown>) | undefined;
-  readonly #counted = new Set<Call>();
+  readonly #counted = new BusySet<Call>();
   readonly #queue = new Queue<Call>();
   #bytes = 0;
+  /** The bytes in flight after the latest admission. The answers of one message do not lower it. */
+  #peakBytes = 0;
   #turns = 0;
+  #backlogAt = Number.NEGATIVE_INFINITY;
   #lastAborted: AbortSignal | undefined;
   #isDue = false;
   #probing = false;
@@ -51,13 +61,20 @@ export class Window<Call extends Windowed> {
     this.#probe = probe;
   }
 
-  /** Whether a further call with a signal would only queue until that aborts. */
-  isShedding(time: number): boolean {
-    return this.#congestion.isHeavy(time) && this.#queue.size > this.#counted.size;
+  /** Whether a further call would only queue until its caller gives up. */
+  isShedding(time: number, signal: AbortSignal | undefined, patience: number): boolean {
+    const oldest = this.#queue.first;
+    if (!oldest) return false;
+    if (signal && this.#congestion.isHeavy(time) && this.#queue.size > this.#counted.size) return true;
+    // The patience is only an estimate, so it never refuses a part of a burst.
+    if (time - this.#backlogAt > BACKLOG_MEMORY) return false;
+    const rounds = (this.#queue.size * oldest.bytes) / this.#congestion.size(time);
+    return rounds * this.#congestion.latency > patience / 5;
   }
 
   add(call: Call): void {
     const time = call.startedAt;
+    this.#congestion.patience = call.patience;
     const oldest = this.#queue.first;
     if (!oldest && this.#bytes < this.#congestion.size(time)) this.#admit(call);
     else if (oldest && this.#isHopeless(call, oldest)) this.#outlet.refuse(call);
@@ -81,7 +98,10 @@ export class Window<Call extends Windowed> {
 
   /** Notes the time that the cluster has needed for a call. */
   onAnswer(call: Call, latency: number): void {
-    this.#congestion.onAnswer(latency, call.bytes);
+    const time = now();
+    const oldest = this.#queue.first;
+    if (oldest && this.#timeInQueue(oldest, time) > MIN_BACKLOG_AGE) this.#backlogAt = time;
+    this.#congestion.onAnswer({ latency, bytes: call.bytes, inFlight: this.#peakBytes }, time);
   }
 
   /** Notes that the caller's signal has ended a call. */
@@ -94,9 +114,9 @@ export class Window<Call extends Windowed> {
     this.#congestion.onAbort({ age, bytes: call.bytes, wasSent: !call.leaveQueue }, time);
   }
 
-  #isHopeless({ request, startedAt, limit }: Call, oldest: Call): boolean {
-    if (this.#congestion.isActive(startedAt)) return request.signal !== undefined && this.isShedding(startedAt);
-    return this.#timeInQueue(oldest, startedAt) > limit / 4;
+  #isHopeless({ request, startedAt, limit, patience }: Call, oldest: Call): boolean {
+    if (this.isShedding(startedAt, request.signal, patience)) return true;
+    return !this.#congestion.isActive(startedAt) && this.#timeInQueue(oldest, startedAt) > limit / 4;
   }
 
   #timeInQueue(call: Call, time: number): number {
@@ -106,6 +126,7 @@ export class Window<Call extends Windowed> {
   #admit(call: Call): void {
     this.#counted.add(call);
     this.#bytes += call.bytes;
+    this.#peakBytes = this.#bytes;
     this.#outlet.start(call);
   }
 

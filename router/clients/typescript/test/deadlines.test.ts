@@ -119,9 +119,17 @@ describe("in an overload", () => {
     await client.config.get("a");
     const controller = new AbortController();
     const { signal } = controller;
-    void Promise.allSettled(Array.from({ length: 2000 }, () => client.config.get("slow", { signal })));
+    const reads = Array.from({ length: 2000 }, () => client.config.get("slow", { signal }));
+    void Promise.allSettled(reads);
+    const answerOneRead = async () => {
+      const isRead = ({ path }: MockCall) => path === "/config/slow";
+      await eventually(() => gateway.messages.flat().some(isRead));
+      const { id } = gateway.messages.flat().find(isRead) ?? assert.fail();
+      sendAnswers(gateway.sockets[0] ?? assert.fail(), [{ id, ...problem(404, "no-such-path") }]);
+      await Promise.allSettled(reads.slice(0, 1));
+    };
     const sent = () => gateway.messages.flat().map(({ path }) => path);
-    return { config: client.config, sent, makeRoom: () => controller.abort() };
+    return { config: client.config, sent, answerOneRead, makeRoom: () => controller.abort() };
   }
 
   test("a call that cannot be served in time is refused, and never sent", async (t) => {
@@ -156,6 +164,20 @@ describe("in an overload", () => {
     const outcomes = await Promise.all(times(100, () => put(AbortSignal.timeout(50))));
     assert(outcomes.every((outcome) => `${outcome}`.startsWith("TimeoutError")));
     assert.equal(await put(AbortSignal.timeout(50)), "WardlockError unavailable");
+  });
+
+  test("earlier signals show the deadline of a call, unless it is part of a batch", async (t) => {
+    const { config, answerOneRead } = await overloaded(t);
+    const put = (signal: AbortSignal) => config.put("a", 1, { signal }).catch(({ name, code }) => `${name} ${code}`);
+    // The pause lets the client forget the signal of the reads, which shows a patient caller.
+    await sleep(300);
+    // These are too few to count as many callers that give up.
+    for (let i = 0; i < 10; i++) assert.match(`${await put(AbortSignal.timeout(40))}`, /TimeoutError/);
+    await answerOneRead();
+    const signal = AbortSignal.timeout(40);
+    const [first, second] = await Promise.all([put(signal), put(signal)]);
+    assert.equal(first, "WardlockError unavailable");
+    assert.match(`${second}`, /TimeoutError/);
   });
 
   test("a retry after `overloaded` is made only while half of the time is left", async (t) => {

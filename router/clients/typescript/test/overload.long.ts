@@ -8,9 +8,7 @@ import { eventually, mockGateway, sendAnswers } from "./support.js";
 
 const LOCKS_PER_SECOND = 500;
 const DEADLINE = 250;
-const SECONDS = 10;
-/** The client learns of an overload only from the first calls that miss their deadline. */
-const ONSET_SECONDS = 2;
+const SECONDS = 6;
 
 /** Starts a gateway that works through acquires, releases and cancels in order, and answers all else at once. */
 async function slowGateway(t: TestContext) {
@@ -40,13 +38,17 @@ test("most of the best rate succeeds in time, and nothing stays held", async (t)
   const { url, held } = await slowGateway(t);
   await using client = new Wardlock(url);
   const orders: Promise<boolean>[] = [];
-  const order = (name: string) => client.locks.request(name, { signal: AbortSignal.timeout(DEADLINE) }, () => true);
+  const order = async (name: string) => {
+    const signal = AbortSignal.timeout(DEADLINE);
+    await client.locks.request(name, { signal }, () => {});
+    return !signal.aborted;
+  };
   for (const start = performance.now(); performance.now() - start < SECONDS * 1000; await sleep(2)) {
     const offered = (2 * LOCKS_PER_SECOND * (performance.now() - start)) / 1000;
     while (orders.length < offered) orders.push(order(`${orders.length}`).catch(() => false));
   }
-  const outcomes = (await Promise.all(orders)).slice(2 * LOCKS_PER_SECOND * ONSET_SECONDS);
-  const rate = outcomes.filter(Boolean).length / (SECONDS - ONSET_SECONDS);
+  const outcomes = await Promise.all(orders);
+  const rate = outcomes.filter(Boolean).length / SECONDS;
   t.diagnostic(`${rate} of ${LOCKS_PER_SECOND} locks a second`);
   assert(rate > 0.8 * LOCKS_PER_SECOND, `${rate} locks a second`);
   await eventually(() => held.size === 0);
