@@ -29,21 +29,22 @@ final class Acquisition<G extends Guard> {
 
     /** Completing this from outside, with any value or error, cancels the acquisition. */
     final CompletableFuture<G> result = new CompletableFuture<>();
-    final List<Claim.Key> keys;
     final Claim<G> claim;
     final Moment began = Moment.now();
     final long priority;
     /** Its place among the acquisitions with the same priority. */
     long arrival;
+    /** Its names in the pool. Like its alarm, they are made late, so that it is small while it is in the intake. */
+    List<Claim.Key> keys;
 
     private final Pool pool;
     private final Window window;
     private final Executor delivery;
     private final UnaryOperator<Runnable> context;
-    private final Moment waitEnd;
-    private final Moment deadline;
-    private final Loop.Alarm alarm;
-    private final Runnable resume = this::resume;
+    private Moment waitEnd;
+    private Moment deadline;
+    private Loop.Alarm alarm;
+    private Runnable resume;
     /** Its turn, while it waits for the session to open or for room on the socket. */
     private Pool.Turn unused;
     private Call call;
@@ -67,16 +68,11 @@ final class Acquisition<G extends Guard> {
         this.delivery = delivery;
         this.context = context;
         this.priority = claim.options().priority();
-        this.keys = pool.keysOf(claim);
-        this.waitEnd = began.plus(claim.options().maxWait());
-        var limit = claim.options().maxWait().isZero() ? TRY_TIMEOUT : RESPONSE_TIMEOUT;
-        this.deadline = waitEnd.plus(claim.kind() == Kind.SERVICE ? pool.timeout : Moment.min(limit, pool.timeout));
-        this.alarm = pool.loop.alarm(this::review);
     }
 
     CompletableFuture<G> begin() {
         pool.transport.dialer.checkCaller();
-        var entry = new Intake.Entry(result, deadline.nanos() - began.nanos(), patienceNanos()) {
+        var entry = new Intake.Entry(result, limit().toNanos(), patience().toNanos()) {
             @Override
             void start() {
                 arrive();
@@ -155,12 +151,27 @@ final class Acquisition<G extends Guard> {
     }
 
     /** Returns the time that its caller means to wait. The rest of its limit is only for a slow response. */
-    private long patienceNanos() {
-        return (lane() == Outbox.Lane.WAIT ? waitEnd : deadline).nanos() - began.nanos();
+    private Duration patience() {
+        return lane() == Outbox.Lane.WAIT ? Moment.min(claim.options().maxWait(), Moment.FOREVER) : limit();
+    }
+
+    private Duration limit() {
+        var wait = Moment.min(claim.options().maxWait(), Moment.FOREVER);
+        var response = wait.isZero() ? TRY_TIMEOUT : RESPONSE_TIMEOUT;
+        return wait.plus(claim.kind() == Kind.SERVICE ? pool.timeout : Moment.min(response, pool.timeout));
     }
 
     private void arrive() {
+        if (result.isDone()) {
+            onCancelled();
+            return;
+        }
         arrival = pool.nextArrival();
+        keys = pool.keysOf(claim);
+        waitEnd = began.plus(claim.options().maxWait());
+        deadline = began.plus(limit());
+        alarm = pool.loop.alarm(this::review);
+        resume = this::resume;
         pool.loop.whenDone(result, (guard, error) -> onCancelled());
         submit();
     }
@@ -201,7 +212,7 @@ final class Acquisition<G extends Guard> {
 
     /** Returns whether the client knows the lock to be busy. For a request in flight, only the gateway knows. */
     private boolean waitsForRival() {
-        return call == null && (unused == null ? !pool.isStalled(this) : unused.session().id() != null);
+        return keys != null && call == null && (unused == null ? !pool.isStalled(this) : unused.session().id() != null);
     }
 
     private void reportFailure() {
@@ -215,8 +226,10 @@ final class Acquisition<G extends Guard> {
             return;
         }
         ended = true;
-        alarm.cancel();
-        pool.withdraw(this);
+        if (alarm != null) {
+            alarm.cancel();
+            pool.withdraw(this);
+        }
         if (unused != null) {
             pool.giveBack(takeTurn());
         }

@@ -1,7 +1,6 @@
 package io.wardlock;
 
 import io.wardlock.internal.Blocking;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
@@ -58,8 +57,14 @@ final class Deferred {
             Executor waiter = future.isDone() ? Runnable::run : workers;
             waiter.execute(() -> {
                 try {
-                    end.complete(future.state() == Future.State.SUCCESS ? future.resultNow() : future.get());
-                } catch (ExecutionException | CancellationException | InterruptedException e) {
+                    // For a future that is done, a pending interrupt must neither count as its failure nor get lost.
+                    switch (future.state()) {
+                        case SUCCESS -> end.complete(future.resultNow());
+                        case FAILED -> end.completeExceptionally(future.exceptionNow());
+                        case CANCELLED -> end.cancel(false);
+                        default -> end.complete(future.get());
+                    }
+                } catch (ExecutionException | InterruptedException | RuntimeException e) {
                     end.completeExceptionally(e);
                 }
             });

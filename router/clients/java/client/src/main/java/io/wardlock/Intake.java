@@ -49,6 +49,8 @@ final class Intake {
     private static final long MIN_CANCEL_AGE_NANOS = Duration.ofMillis(20).toNanos();
     /** A shorter wait counts as this long, so that a pause of the JVM refuses no call. */
     private static final long MIN_WAIT_NANOS = Duration.ofMillis(200).toNanos();
+    /** The same in an overload. */
+    private static final long MIN_SHED_WAIT_NANOS = Duration.ofMillis(50).toNanos();
     /** The oldest call still gets one in so many places, so that a call without a deadline cannot starve. */
     private static final int PLACES_PER_OLDEST = 16;
     /** The pause between two searches for late calls, and what each queued call adds to it. */
@@ -126,8 +128,11 @@ final class Intake {
 
     /** Returns the time that a call has. While none succeeds, the client cannot tell an overload from busy locks. */
     private long budgetOf(Entry entry) {
-        return window.isMoving() ? Math.min(entry.limitNanos, Math.max(entry.waitNanos, MIN_WAIT_NANOS))
-                : entry.limitNanos;
+        if (!window.isMoving()) {
+            return entry.limitNanos;
+        }
+        long minWait = overload.isShedding() ? MIN_SHED_WAIT_NANOS : MIN_WAIT_NANOS;
+        return Math.min(entry.limitNanos, Math.max(entry.waitNanos, minWait));
     }
 
     private boolean isCrowded() {

@@ -14,6 +14,10 @@ import java.util.Optional;
  * }</pre>
  */
 public final class LockOptions {
+    private static final JsonObject NO_FIELDS = new JsonObject();
+    private static final JsonObject PLAIN_LOCK_FIELDS = Mode.EXCLUSIVE.addTo(NO_FIELDS);
+    private static final LockOptions FOREVER = waitUpTo(Moment.FOREVER);
+
     private final Duration wait;
     private final Mode mode;
     private final Duration lease;
@@ -28,7 +32,7 @@ public final class LockOptions {
 
     /** Returns options that wait in the lock's queue without a limit. */
     public static LockOptions waitForever() {
-        return waitUpTo(Moment.FOREVER);
+        return FOREVER;
     }
 
     /** Returns options that do not wait. While the cluster does not respond, the call takes up to 5 seconds. */
@@ -43,7 +47,7 @@ public final class LockOptions {
      * @throws IllegalArgumentException if {@code wait} is negative
      */
     public static LockOptions waitUpTo(Duration wait) {
-        return new LockOptions(checkWait(wait), Mode.EXCLUSIVE, null, new JsonObject());
+        return new LockOptions(checkWait(wait), Mode.EXCLUSIVE, null, NO_FIELDS);
     }
 
     /** Sets the mode. The default is {@link Mode#EXCLUSIVE}. */
@@ -111,6 +115,11 @@ public final class LockOptions {
     /** Returns the fields of the request, apart from the mode and the wait. */
     JsonObject fields() {
         return fields;
+    }
+
+    /** Returns the fields with the mode. Most requests have the same ones, and share them. */
+    JsonObject lockFields() {
+        return fields == NO_FIELDS && mode == Mode.EXCLUSIVE ? PLAIN_LOCK_FIELDS : mode.addTo(fields);
     }
 
     static Duration checkWait(Duration wait) {

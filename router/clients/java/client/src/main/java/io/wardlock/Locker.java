@@ -289,7 +289,7 @@ public abstract sealed class Locker permits Wardlock, Session {
 
     private Claim<HeldLock> lockClaim(String name, LockOptions options) {
         return new Claim<>(Kind.LOCK, List.of(name), HeldLock.path(name) + "/acquire",
-                options.mode().addTo(options.fields()), options, HeldLock::new);
+                options.lockFields(), options, HeldLock::new);
     }
 
     private static Claim<HeldLocks> setClaim(Map<String, Mode> locks, LockOptions options) {

@@ -52,7 +52,7 @@ final class Outbox {
         this.loop = loop;
         this.pollAlarm = loop.alarm(() -> wake(MAX_POLLS));
         for (var lane : LANES) {
-            var window = new Window();
+            var window = new Window(lane);
             windows.put(lane, window);
             if (lane.isSheddable()) {
                 intakes.put(lane, new Intake(loop, window, isConnected));
@@ -105,7 +105,11 @@ final class Outbox {
 
     /** Returns the time at which a call in flight stops counting against its lane. */
     static Moment activeUntil(Call call) {
-        return call.lastSent.plus(call.lane == Lane.WAIT ? TIME_TO_QUEUE : MAX_ACTIVE_TIME);
+        return activeUntil(call, call.lastSent);
+    }
+
+    static Moment activeUntil(Call call, Moment sent) {
+        return sent.plus(call.lane == Lane.WAIT ? TIME_TO_QUEUE : MAX_ACTIVE_TIME);
     }
 
     boolean hasRoomToWait() {

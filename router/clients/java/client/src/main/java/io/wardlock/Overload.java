@@ -7,14 +7,14 @@ import java.time.Duration;
  *
  * <p>In an overload, a plain queue serves each call just as its time runs out. So for a second after a call has waited
  * too long, or its caller has given up in the queue, the lane <em>sheds</em> load. Its {@link Intake} then serves the
- * newest call first and refuses those with little time, and its {@link Window} shrinks until answers come in time.
+ * newest call first and refuses those with little time, and its {@link Window} keeps the answers in time.
  */
 final class Overload {
     private static final long SHED_NANOS = Duration.ofSeconds(1).toNanos();
     /** Callers that retry at once look like an overload, so only a pause of the refusals shows that it is over. */
     private static final long MAX_PROLONGED_NANOS = Duration.ofSeconds(3).toNanos();
     /** A smaller target would leave the cluster idle. */
-    private static final long MIN_TARGET_NANOS = Duration.ofMillis(20).toNanos();
+    private static final long MIN_TARGET_NANOS = Duration.ofMillis(15).toNanos();
 
     private volatile long shedUntil = System.nanoTime();
     private volatile long lastSignAt;
@@ -48,6 +48,6 @@ final class Overload {
 
     /** Returns the time in which an answer should come. A caller also needs time for the queue, work and release. */
     long targetNanos() {
-        return Math.max(patienceNanos / 4, MIN_TARGET_NANOS);
+        return Math.max(patienceNanos * 3 / 10, MIN_TARGET_NANOS);
     }
 }

@@ -86,7 +86,9 @@ final class Transport {
             open.add(call);
             outbox.onOpened(call);
             call.alarm = loop.alarm(() -> review(call));
-            call.alarm.ringBy(call.deadline);
+            // An alarm that is early enough for the first attempt need not be set again then.
+            var soon = Outbox.activeUntil(call, Moment.now());
+            call.alarm.ringBy(soon.isBefore(call.deadline) ? soon : call.deadline);
             loop.whenDone(call.result, (response, error) -> forget(call));
             if (call.after == null) {
                 enqueue(call);

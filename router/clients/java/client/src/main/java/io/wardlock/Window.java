@@ -12,7 +12,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * Limits the calls of one {@link Outbox.Lane} that the gateway works on, and queues the others. In an {@link Overload}
- * it shrinks until answers come in time. It belongs to the loop.
+ * it takes the size at which answers come in time. It belongs to the loop.
  */
 final class Window {
     /** A place that is kept for work before or after a call. It lapses after a short time. */
@@ -32,7 +32,10 @@ final class Window {
         }
     }
 
-    private static final int MAX_SIZE = 512;
+    /** The usual size of a lane of the application. */
+    private static final int SIZE = 512;
+    /** An overload brings long collections. If deadlines allow it, this many calls keep the cluster busy meanwhile. */
+    private static final int MAX_SIZE = 1024;
     private static final int MIN_SIZE = 64;
     /** The changes of the size with each answer. They show only a round trip later, so larger ones would overshoot. */
     private static final double GROWTH = 0.125;
@@ -42,13 +45,19 @@ final class Window {
     private static final long MAX_GAP_NANOS = Duration.ofMillis(100).toNanos();
 
     final Overload overload = new Overload();
+    private final int size;
     private final SequencedSet<Call> queue = new LinkedHashSet<>();
     private final Set<Call> active = new HashSet<>();
     private final Queue<Reservation> reservations = new ArrayDeque<>();
     private final AtomicInteger reserved = new AtomicInteger();
     /** The size while the lane sheds load. */
-    private double shedSize = MAX_SIZE;
+    private double shedSize = SIZE;
     private volatile long movingUntil = System.nanoTime();
+
+    Window(Outbox.Lane lane) {
+        // Releases must keep up with the largest window of acquires.
+        size = lane == Outbox.Lane.UPKEEP ? MAX_SIZE : SIZE;
+    }
 
     void add(Call call) {
         active.remove(call);
@@ -110,6 +119,6 @@ final class Window {
     }
 
     private boolean isFullWith(int calls) {
-        return calls >= MAX_SIZE || calls >= shedSize && overload.isShedding();
+        return calls >= Math.min(size, shedSize) && calls >= (overload.isShedding() ? shedSize : size);
     }
 }

@@ -23,7 +23,7 @@ class OverloadTest {
     private static final Duration SHORT = Duration.ofMillis(200);
 
     private final Loop loop = new Loop(null, null);
-    private final Window window = new Window();
+    private final Window window = new Window(Outbox.Lane.WAIT);
     private volatile boolean isConnected = true;
     private final Intake intake = new Intake(loop, window, () -> isConnected);
     private final BlockingQueue<CompletableFuture<Void>> started = new LinkedBlockingQueue<>();
@@ -102,6 +102,20 @@ class OverloadTest {
         assertTrue(refused.isDone());
         assertEquals(0, assertFails("unavailable", () -> Futures.await(refused)).getStackTrace().length);
         assertFalse(offer(LONG, LONG).isDone());
+    }
+
+    @Test
+    void inAnOverloadPromptAnswersWidenTheWindowAndLateOnesNarrowIt() {
+        var answer = new Answer(1, 200, false, false, 0, Json.object(), List.of());
+        window.deactivate(inFlight);
+        for (var took : List.of(LONG, Duration.ZERO)) {
+            inFlight.lastSent = Moment.in(took.negated());
+            for (int i = 0; i < 5000; i++) {
+                window.overload.shed(LONG.toNanos());
+                window.onSucceeded(inFlight, answer);
+            }
+            assertEquals(!took.isZero(), window.isFull());
+        }
     }
 
     @Test

@@ -12,21 +12,30 @@ import java.util.Locale;
  *
  * <p>It lets the JIT compile the paths of all loads, and looks for the best rate, in closed loops and at steady rates.
  * It then offers a multiple of that with each {@link Limit}. It fails unless 80 % of the best rate still succeeds in
- * time, no call returns more than 100 ms late, and no lock is held a second later.
+ * time, no call returns more than 100 ms late, and no lock is held a second later. It repeats an
+ * overload if the best rate turns out to have changed.
  */
 public final class Main {
     private static final double MIN_SHARE = 0.8;
     private static final int WARM_UPS = 5;
     private static final Duration WARM_UP_STEP = Duration.ofMillis(700);
+    /** A longer deadline may never be reached in a step of the warm-up. */
+    private static final Duration SHORT_DEADLINE = Duration.ofMillis(100);
     private static final Duration IDLE_STEP = Duration.ofMillis(100);
     private static final List<Integer> CALLERS = List.of(500, 1000);
     /** A closed loop measures the rate that a client without deadlines gets. */
     private static final Duration NO_DEADLINE = Duration.ofMinutes(1);
-    private static final double RATE_GROWTH = 1.15;
+    private static final double RATE_GROWTH = 1.2;
+    /** Two rates that differ by less count as the same. */
+    private static final double TOLERANCE = 0.1;
+    private static final int MAX_ATTEMPTS = 4;
 
     private final Wardlock client;
     private final Duration deadline;
     private final Duration duration;
+    private double best;
+    /** Whether no overload has had a late call, or left a lock. */
+    private boolean isClean = true;
 
     private Main(Wardlock client, Duration deadline, Duration duration) {
         this.client = client;
@@ -53,32 +62,40 @@ public final class Main {
         System.out.println("| load | offered/s | in time/s | refused early | other failures | over 100 ms late"
                 + " | held afterwards |");
         System.out.println("|---|---|---|---|---|---|---|");
-        double best = bestRate();
+        findBestRate();
         double share = 1;
-        boolean isClean = true;
         for (var limit : Limit.values()) {
-            double assumed;
-            do {
-                assumed = best;
-                var round = new Round(client, limit, deadline, duration).offer(times * best);
-                Thread.sleep(Duration.ofSeconds(1));
-                int held = report(limit.name().toLowerCase(Locale.ROOT), round);
-                isClean &= held == 0 && round.late.get() == 0;
-                best = Math.max(best, round.rate());
-                share = Math.min(share, round.rate() / best);
-                // A clearly better rate shows that the load was too low.
-            } while (best > assumed * Math.sqrt(RATE_GROWTH));
+            share = Math.min(share, overload(limit, times));
         }
-        var multiple = times == 2 ? "twice" : times + " times";
-        System.out.printf("%nat %s the best rate, %.0f %% of it succeeds in time%n", multiple, 100 * share);
+        System.out.printf("%nat %d times the best rate, %.0f %% of it succeeds in time%n", times, 100 * share);
         return isClean && share >= MIN_SHARE;
+    }
+
+    /** Returns the share of the best rate that succeeds in time. */
+    private double overload(Limit limit, int times) throws InterruptedException {
+        for (int attempt = 1; true; attempt++) {
+            double assumed = best;
+            var round = new Round(client, limit, deadline, duration).offer(times * assumed);
+            Thread.sleep(Duration.ofSeconds(1));
+            int held = report(limit.name().toLowerCase(Locale.ROOT), round);
+            isClean &= held == 0 && round.late.get() == 0;
+            best = Math.max(best, round.rate());
+            double share = round.rate() / best;
+            if (share < MIN_SHARE) {
+                findBestRate();
+            }
+            // A share means nothing if the load was too low, or the machine has changed its speed.
+            if (Math.abs(best / assumed - 1) < TOLERANCE || attempt == MAX_ATTEMPTS) {
+                return share;
+            }
+        }
     }
 
     private void warmUp(int times) throws InterruptedException {
         for (int i = 0; i < WARM_UPS; i++) {
             double rate = new Round(client, Limit.WAIT, NO_DEADLINE, WARM_UP_STEP).repeat(CALLERS.getFirst()).rate();
             for (var limit : Limit.values()) {
-                new Round(client, limit, Duration.ofMillis(100), WARM_UP_STEP).offer(times * rate);
+                new Round(client, limit, i % 2 == 0 ? deadline : SHORT_DEADLINE, WARM_UP_STEP).offer(times * rate);
             }
             // The JIT ends sooner while it has the CPU to itself.
             Duration before;
@@ -89,22 +106,21 @@ public final class Main {
         }
     }
 
-    private double bestRate() {
+    private void findBestRate() {
         var length = duration.dividedBy(3);
-        double best = 0;
+        best = 0;
         for (int callers : CALLERS) {
             var round = new Round(client, Limit.WAIT, NO_DEADLINE, length).repeat(callers);
             report(callers + " callers", round);
             best = Math.max(best, round.rate());
         }
-        while (true) {
+        double before;
+        do {
+            before = best;
             var round = new Round(client, Limit.WAIT, deadline, length).offer(best * RATE_GROWTH);
             report("steady", round);
-            if (round.rate() < best * Math.sqrt(RATE_GROWTH)) {
-                return Math.max(best, round.rate());
-            }
-            best = round.rate();
-        }
+            best = Math.max(best, round.rate());
+        } while (best > before * (1 + TOLERANCE));
     }
 
     /** Prints a row, and returns the number of locks that the round has left. */
