@@ -39,7 +39,7 @@ pub use instance::*;
 pub use keyed::{KEY_RECORD, keyed_request};
 pub use past::PastGrant;
 pub use path::{PathError, check_path, hierarchy_root};
-pub use queries::{Answer, Query, ScanDetail, size::ENTRY_FIXED_BYTES, views::*};
+pub use queries::{Answer, Query, ScanDetail, path_list::PathList, size::ENTRY_FIXED_BYTES, views::*};
 pub use secret::Secret;
 pub use terms::*;
 pub use waits::*;

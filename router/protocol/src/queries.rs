@@ -1,6 +1,7 @@
 //! The queries of a shard, and their answers. A query changes nothing and is not logged. The node makes it linearizable
 //! before it asks the machine.
 
+pub(crate) mod path_list;
 pub(crate) mod size;
 pub(crate) mod views;
 
@@ -316,6 +317,15 @@ pub enum Answer {
     },
     /// In the order of the locks' names, each queue from its front.
     LockWaits(WaitPage),
+    /// [`Answer::Values`] for [`ScanDetail::Paths`].
+    Paths {
+        /// The paths that fit, in their order.
+        paths: path_list::PathList,
+        /// There are more paths.
+        more: bool,
+        /// As in [`Answer::Values`].
+        settled: Option<Revision>,
+    },
 }
 
 /// Selects the fields that a shard returns for each path of a scan, so that it copies only those that the caller needs.
@@ -325,8 +335,7 @@ pub enum ScanDetail {
     Versions,
     /// Every field, including the value.
     Values,
-    /// Only the path, which the shard reads from an index. Its revision is that of the page, which orders it among the
-    /// path's events as its own would.
+    /// Only the path. The answer is [`Answer::Paths`].
     Paths,
 }
 

@@ -34,6 +34,10 @@ pub fn queries(data: &[u8]) {
             );
             assert!(values.windows(2).all(|pair| pair[0].path < pair[1].path), "a list out of order");
         }
+        (Query::Values { limit, bytes, .. }, Answer::Paths { paths, .. }) => {
+            assert!(paths.len() <= *limit as usize && paths.bytes() <= *bytes as usize);
+            assert!(paths.iter_from(0).is_sorted_by(|a, b| a < b), "a list out of order");
+        }
         (Query::Evaluate { txn, bytes, .. }, Answer::Evaluated { next_versions, results, .. }) => {
             assert_eq!(next_versions.len(), txn.keys().count());
             let found = results.iter().flat_map(|results| results.success.found.iter().chain(&results.failure.found));

@@ -21,14 +21,16 @@ impl Machine {
     ) -> Answer {
         let pattern = Pattern { kind: Kind::Config, name: prefix.to_owned(), prefix: true };
         let settled = self.undecided(&[pattern], viewer).is_empty().then(|| self.manager.events.last_marked());
-        let (values, more) = if detail == ScanDetail::Paths {
+        let (limit, bytes) = (limit.min(limits::SCAN), bytes.min(limits::ANSWER_BYTES));
+        if detail == ScanDetail::Paths {
             let index = |from| self.configs.paths(from).map(|path| (path, ()));
-            let paths = seen(viewer, Kind::Config, prefix, after, index);
-            first_views(paths.map(|(path, ())| bare_view(path, self.revision())), limit, bytes)
-        } else {
-            let entries = seen(viewer, Kind::Config, prefix, after, |from| self.configs.present(from));
-            first_views(entries.map(|(path, entry)| entry.view(path, detail == ScanDetail::Values)), limit, bytes)
-        };
+            let (paths, more) =
+                first_paths(seen(viewer, Kind::Config, prefix, after, index).map(|(path, ())| path), limit, bytes);
+            return Answer::Paths { paths, more, settled };
+        }
+        let entries = seen(viewer, Kind::Config, prefix, after, |from| self.configs.present(from));
+        let views = entries.map(|(path, entry)| entry.view(path, detail == ScanDetail::Values));
+        let (values, more) = first_views(views, limit, bytes);
         Answer::Values { values, more, settled }
     }
 
@@ -71,9 +73,9 @@ impl Machine {
 
 /// The views that fit a page, and whether there are more.
 fn first_views(views: impl Iterator<Item = ConfigView>, limit: usize, bytes: usize) -> (Vec<ConfigView>, bool) {
-    let (mut page, mut left) = (Vec::new(), bytes.min(limits::ANSWER_BYTES));
+    let (mut page, mut left) = (Vec::new(), bytes);
     for view in views {
-        if page.len() >= limit.min(limits::SCAN) || view.bytes() > left {
+        if page.len() >= limit || view.bytes() > left {
             return (page, true);
         }
         left -= view.bytes();
@@ -82,16 +84,14 @@ fn first_views(views: impl Iterator<Item = ConfigView>, limit: usize, bytes: usi
     (page, false)
 }
 
-/// A view for [`ScanDetail::Paths`].
-fn bare_view(path: &Name, revision: Revision) -> ConfigView {
-    ConfigView {
-        path: path.clone(),
-        version: Version(0),
-        revision,
-        updated: WallMs(0),
-        deleted: false,
-        content_type: String::new(),
-        size: 0,
-        value: None,
+/// The same for bare paths.
+fn first_paths<'a>(paths: impl Iterator<Item = &'a Name>, limit: usize, bytes: usize) -> (PathList, bool) {
+    let mut page = PathList::default();
+    for path in paths.map(Name::as_str) {
+        if page.len() >= limit || page.bytes() + PathList::FIXED_BYTES + path.len() > bytes {
+            return (page, true);
+        }
+        page.push(path);
     }
+    (page, false)
 }

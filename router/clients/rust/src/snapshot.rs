@@ -26,7 +26,7 @@ pub(crate) mod subscription;
 
 use std::time::Duration;
 
-use wardlock_protocol::{ConfigView, ScanDetail};
+use wardlock_protocol::{ConfigView, PathList, ScanDetail};
 
 use self::{
     memory::Reservation,
@@ -45,13 +45,17 @@ pub struct Snapshot {
     pub values: Vec<ConfigView>,
     /// A watch since this token delivers every later change. It may begin with some that the values already have.
     pub token: WatchToken,
+    /// In place of the values, if [`Raw::snapshot`] was asked only for the paths.
+    #[doc(hidden)]
+    pub paths: PathList,
     _memory: Reservation,
 }
 
 impl Snapshot {
     /// A snapshot with these contents, for tests of code that takes one.
     pub fn new(values: Vec<ConfigView>, token: WatchToken) -> Snapshot {
-        Snapshot { values, token, _memory: Reservation::default() }
+        let paths = values.iter().map(|view| view.path.as_str()).collect();
+        Snapshot { values, token, paths, _memory: Reservation::default() }
     }
 }
 
@@ -76,8 +80,11 @@ impl Raw<'_> {
     pub async fn snapshot(self, prefix: &str, detail: ScanDetail, timeout: Duration) -> Result<Snapshot, WatchError> {
         let scope = Scope { prefix: prefix.to_owned(), detail, timeout };
         let step = Box::pin(Reader::load(self.client, scope, None, usize::MAX)).await?;
-        let values = step.rows.into_views().filter(|view| !view.deleted).collect();
-        Ok(Snapshot { values, token: step.token, _memory: step.memory })
+        let (values, paths) = match detail {
+            ScanDetail::Paths => (Vec::new(), step.rows.into_paths(&step.path_pages)),
+            _ => (step.rows.into_views().filter(|view| !view.deleted).collect(), PathList::default()),
+        };
+        Ok(Snapshot { values, token: step.token, paths, _memory: step.memory })
     }
 
     /// A page of the paths, which has no half of a transaction among its own range of paths.

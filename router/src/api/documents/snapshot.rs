@@ -23,7 +23,7 @@ pub(crate) struct SnapshotDoc<'a> {
     /// With `values=false`: the sorted paths.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<Vec<types::Name>>))]
-    pub(crate) paths: Option<Vec<&'a Name>>,
+    pub(crate) paths: Option<Vec<&'a str>>,
     /// With `versions` or attached values: the version of each of the `paths`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<Vec<types::Version>>))]
@@ -63,23 +63,24 @@ impl<'a> SnapshotDoc<'a> {
                 return (document, values);
             }
             Detail::Values(Form::Attached) => present().for_each(|view| drop(values.show_view(view))),
-            Detail::Paths | Detail::Versions => {}
+            Detail::Versions => {}
         }
-        document.paths = Some(present().map(|view| &view.path).collect());
-        if detail != Detail::Paths {
-            document.versions = Some(present().map(|view| view.version).collect());
-            document.sizes = Some(present().map(|view| view.size).collect());
-            document.content_types = Some(present().map(|view| view.content_type.as_str()).collect());
-        }
+        document.paths = Some(present().map(|view| view.path.as_str()).collect());
+        document.versions = Some(present().map(|view| view.version).collect());
+        document.sizes = Some(present().map(|view| view.size).collect());
+        document.content_types = Some(present().map(|view| view.content_type.as_str()).collect());
         (document, values)
+    }
+
+    pub(crate) fn of_paths(paths: Vec<&'a str>) -> (SnapshotDoc<'a>, Values) {
+        (SnapshotDoc { paths: Some(paths), ..SnapshotDoc::default() }, Values::readable())
     }
 }
 
 /// Selects the fields that the gateway sends for each path of a snapshot, because a client decodes fewer fields faster.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Detail {
-    Paths,
-    /// Also the version, the size and the type.
+    /// The version, the size and the type.
     Versions,
     Values(Form),
 }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use wardlock_client::{Snapshot, WatchError, internal::Update};
 use wardlock_link::requests::trace;
-use wardlock_protocol::{ConfigView, ScanDetail};
+use wardlock_protocol::{ConfigView, ScanDetail, limits};
 
 use super::watch::{self, Slot, socket::LIFETIME};
 use crate::api::{
@@ -68,9 +68,9 @@ impl<B: Backend> Api<B> {
                 return Err(Problem::field("since", "since needs follow; to get the events since a token, use /watch"));
             }
             let (scanned, detail) = match (with_values, with_versions) {
-                (true, _) => (ScanDetail::Values, Detail::Values(form)),
-                (false, true) => (ScanDetail::Versions, Detail::Versions),
-                (false, false) => (ScanDetail::Paths, Detail::Paths),
+                (true, _) => (ScanDetail::Values, Some(Detail::Values(form))),
+                (false, true) => (ScanDetail::Versions, Some(Detail::Versions)),
+                (false, false) => (ScanDetail::Paths, None),
             };
             let snapshot =
                 within_time(self.backend().snapshot(&prefix, scanned, call.timeout.min(TIMEOUT)), call).await?;
@@ -104,14 +104,15 @@ async fn next_update(updates: &mut BoxStream<'static, Result<Update, WatchError>
     updates.next().await.unwrap_or(Err(wardlock_client::Error::Closed.into()))
 }
 
+/// The number of entries with these sizes that make up a part.
+fn part_length(sizes: impl Iterator<Item = usize>) -> usize {
+    let before_each = sizes.scan(0, |bytes, size| Some(std::mem::replace(bytes, *bytes + size)));
+    before_each.take_while(|bytes| *bytes < PART_BYTES).count()
+}
+
 /// The first entries, as many as make up a part.
 fn part(views: &[ConfigView]) -> &[ConfigView] {
-    let mut bytes = 0;
-    let is_full = |view: &ConfigView| {
-        bytes += view.bytes();
-        bytes >= PART_BYTES
-    };
-    &views[..views.iter().position(is_full).map_or(views.len(), |last| last + 1)]
+    &views[..part_length(views.iter().map(ConfigView::bytes))]
 }
 
 /// A snapshot on its way to the client.
@@ -119,15 +120,32 @@ struct Sending {
     snapshot: Snapshot,
     /// The number of entries that are sent.
     sent: usize,
-    detail: Detail,
+    /// `None` if the snapshot has only paths.
+    detail: Option<Detail>,
 }
 
 impl Sending {
+    fn len(&self) -> usize {
+        if self.detail.is_some() { self.snapshot.values.len() } else { self.snapshot.paths.len() }
+    }
+
+    fn next_length(&self) -> usize {
+        match self.detail {
+            Some(_) => part(&self.snapshot.values[self.sent..]).len(),
+            None => {
+                part_length(self.snapshot.paths.iter_from(self.sent).map(|path| limits::EVENT_FIXED_BYTES + path.len()))
+            }
+        }
+    }
+
     fn next_part(&mut self) -> (SnapshotDoc<'_>, Values) {
-        let views = part(&self.snapshot.values[self.sent..]);
-        self.sent += views.len();
-        let (mut document, values) = SnapshotDoc::of(views, self.detail);
-        document.token = (self.sent == self.snapshot.values.len()).then_some(Text(&self.snapshot.token));
+        let (first, length) = (self.sent, self.next_length());
+        self.sent += length;
+        let (mut document, values) = match self.detail {
+            Some(detail) => SnapshotDoc::of(&self.snapshot.values[first..self.sent], detail),
+            None => SnapshotDoc::of_paths(self.snapshot.paths.iter_from(first).take(length).collect()),
+        };
+        document.token = (self.sent == self.len()).then_some(Text(&self.snapshot.token));
         (document, values)
     }
 
@@ -138,11 +156,11 @@ impl Sending {
     }
 
     fn document(mut self) -> CallResult {
-        if part(&self.snapshot.values).len() == self.snapshot.values.len() {
+        if self.next_length() == self.len() {
             return self.answers();
         }
-        let first = if self.detail == Detail::Paths { r#"{"paths":["# } else { r#"{"configs":["# };
-        let chunks = std::iter::from_fn(move || (self.sent < self.snapshot.values.len()).then(|| self.next_chunk()));
+        let first = if self.detail.is_none() { r#"{"paths":["# } else { r#"{"configs":["# };
+        let chunks = std::iter::from_fn(move || (self.sent < self.len()).then(|| self.next_chunk()));
         Ok(Reply::chunks(first.into(), stream::iter(chunks).boxed()))
     }
 

@@ -91,7 +91,7 @@ impl Caller for WardlockCaller {
             // Unlike the pages of `Client::configs`, these paths are of one state, as etcd's are.
             Feature::List => {
                 workload.expect_items(
-                    client.raw().snapshot(&workload.prefix, ScanDetail::Paths, WAIT).await?.values.len(),
+                    client.raw().snapshot(&workload.prefix, ScanDetail::Paths, WAIT).await?.paths.len(),
                 )?;
             }
             Feature::Cache => {

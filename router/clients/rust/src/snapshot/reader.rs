@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use wardlock_placement::GroupId;
-use wardlock_protocol::{Answer, ConfigView, Kind, Pattern, Query, Revision, ScanDetail, TxnMark, limits};
+use wardlock_protocol::{Answer, ConfigView, Kind, PathList, Pattern, Query, Revision, ScanDetail, TxnMark, limits};
 use wardlock_wire::{Op, Response};
 
 use super::{
@@ -27,6 +27,8 @@ use crate::{
 
 /// The size of a shard's first page, which is read before any memory is reserved.
 const FIRST_PAGE_BYTES: usize = 64 << 10;
+/// Merging pages of bare paths takes this many times their size, for an index and a copy.
+const MERGE_FACTOR: usize = 4;
 /// The number of values that are read at once, if their events lack them.
 const VALUE_READS: usize = 8;
 
@@ -43,6 +45,8 @@ pub(super) struct Scope {
 struct Page {
     revision: Revision,
     views: Vec<ConfigView>,
+    /// In place of the views, for [`ScanDetail::Paths`].
+    paths: PathList,
     more: bool,
     /// As in [`Answer::Values`].
     settled: Option<Revision>,
@@ -54,11 +58,14 @@ struct Scanned {
     end: Option<String>,
     /// Whether the rows need no events, because each shard was read once and [no transaction was under way](super::reached).
     is_whole: bool,
+    path_pages: Vec<(Revision, PathList)>,
 }
 
 /// The changes that lead from one whole state to the next.
 pub(super) struct Step {
     pub(super) rows: Rows,
+    /// The pages of a scan for [`ScanDetail::Paths`]. The rows then have only the events.
+    pub(super) path_pages: Vec<(Revision, PathList)>,
     /// The new state has every change up to here, and the rows may have later ones.
     pub(super) token: WatchToken,
     /// The new state has every change that was complete at this time, if the shards were asked.
@@ -137,9 +144,10 @@ impl Reader {
     ) -> Result<(Step, bool), WatchError> {
         let (mut rows, mut memory) = (Vec::new(), Reservation::default());
         let began = self.client.router().clock.now();
-        let Scanned { end, is_whole } = self.scan(shards, after, count, &mut rows, &mut memory).await?;
+        let Scanned { end, is_whole, path_pages } = self.scan(shards, after, count, &mut rows, &mut memory).await?;
         let mut step = self.settle(Rows::sorted(rows), memory, !is_whole).await?;
         step.complete_at.get_or_insert(began);
+        step.path_pages = path_pages;
         let is_inside =
             |path: &str| after.is_none_or(|after| path > after) && end.as_deref().is_none_or(|end| path <= end);
         if after.is_some() || end.is_some() {
@@ -161,19 +169,21 @@ impl Reader {
         let limit = (count / shards.len().max(1)).saturating_mul(2).saturating_add(16).min(limits::SCAN);
         let mut unfinished: Vec<_> = shards.into_iter().map(|shard| (shard, after.map(str::to_owned))).collect();
         let (mut page_bytes, reached) = (FIRST_PAGE_BYTES, self.client.router().reached.positions(&self.origin));
-        let mut is_whole = true;
+        let (mut is_whole, mut path_pages) = (true, Vec::new());
         loop {
             let pages = self.pages(&unfinished, limit, page_bytes).await?;
             let (mut bytes, mut seen) = (0, self.origin.clone());
             for ((shard, after), page) in std::mem::take(&mut unfinished).into_iter().zip(pages) {
-                let Page { revision, views, more, settled } = page;
+                let Page { revision, views, paths, more, settled } = page;
                 is_whole &= settled.is_some_and(|settled| settled <= reached.get(&shard).copied().unwrap_or_default());
                 self.pending.positions.entry(shard).or_insert(revision);
                 seen.positions.insert(shard, revision);
                 if more {
-                    unfinished.push((shard, views.last().map(|last| last.path.to_string()).or(after)));
+                    let last = views.last().map(|last| last.path.as_str()).or(paths.last());
+                    unfinished.push((shard, last.map(str::to_owned).or(after)));
                 }
-                bytes += views.iter().map(ConfigView::bytes).sum::<usize>();
+                bytes += views.iter().map(ConfigView::bytes).sum::<usize>() + MERGE_FACTOR * paths.bytes();
+                path_pages.extend((!paths.is_empty()).then_some((revision, paths)));
                 rows.extend(views.into_iter().map(|view| Row { shard, view }));
             }
             self.client.router().reached.note(&seen);
@@ -183,7 +193,7 @@ impl Reader {
             let is_done = end.is_none_or(has_enough);
             self.grow(memory, bytes, !is_done).await?;
             if is_done {
-                return Ok(Scanned { end: end.map(str::to_owned), is_whole });
+                return Ok(Scanned { end: end.map(str::to_owned), is_whole, path_pages });
             }
             is_whole = false;
             // A long scan must fetch its events before busy shards drop them.
@@ -214,11 +224,14 @@ impl Reader {
         });
         let pages = self.ask(requests.collect()).await?.into_iter().map(|response| match response {
             Response::Marked { revision, answer: Answer::Values { values, more, settled } } => {
-                Ok(Page { revision, views: values, more, settled })
+                Ok(Page { revision, views: values, paths: PathList::default(), more, settled })
             }
-            Response::Marked { revision, answer: Answer::Configs(paths) } => {
-                let more = paths.len() >= listed;
-                Ok(Page { revision, views: paths, more, settled: None })
+            Response::Marked { revision, answer: Answer::Paths { paths, more, settled } } => {
+                Ok(Page { revision, views: Vec::new(), paths, more, settled })
+            }
+            Response::Marked { revision, answer: Answer::Configs(views) } => {
+                let more = views.len() >= listed;
+                Ok(Page { revision, views, paths: PathList::default(), more, settled: None })
             }
             other => Err(unexpected(&other)),
         });
@@ -248,7 +261,7 @@ impl Reader {
                 if WatchToken::of(self.client.router().routes().map()) != self.origin {
                     return Err(WatchError::Restored);
                 }
-                return Ok(Step { rows, token, complete_at, memory: memory.finish() });
+                return Ok(Step { rows, path_pages: Vec::new(), token, complete_at, memory: memory.finish() });
             }
             // A later event has replaced the missing value.
             asks_shards = true;

@@ -1,9 +1,9 @@
 //! The paths of a state, or of the changes that lead to one.
 
-use std::ops::Deref;
+use std::{cmp::Reverse, ops::Deref};
 
 use wardlock_placement::GroupId;
-use wardlock_protocol::{ConfigView, EventKind};
+use wardlock_protocol::{ConfigView, EventKind, PathList, Revision};
 
 use crate::WatchEvent;
 
@@ -44,6 +44,19 @@ impl Rows {
         self.0.iter_mut().map(|row| &mut row.view)
     }
 
+    /// Merges these rows with pages of bare paths, each of which has its revision. The later of the two decides whether
+    /// a path has a value.
+    pub(super) fn into_paths(self, pages: &[(Revision, PathList)]) -> PathList {
+        let mut all = Vec::with_capacity(self.len() + pages.iter().map(|(_, paths)| paths.len()).sum::<usize>());
+        for (revision, paths) in pages {
+            all.extend(paths.iter_from(0).map(|path| (path, Reverse(*revision), false)));
+        }
+        all.extend(self.iter().map(|Row { view, .. }| (view.path.as_str(), Reverse(view.revision), view.deleted)));
+        all.sort();
+        all.dedup_by_key(|(path, ..)| *path);
+        all.into_iter().filter(|(.., is_deleted)| !is_deleted).map(|(path, ..)| path).collect()
+    }
+
     pub(super) fn into_views(self) -> impl Iterator<Item = ConfigView> {
         self.0.into_iter().map(|row| row.view)
     }
@@ -70,4 +83,24 @@ fn row(WatchEvent { shard, event }: &WatchEvent) -> Option<Row> {
         value: value.clone(),
     };
     Some(Row { shard: *shard, view })
+}
+
+#[cfg(test)]
+mod tests {
+    use wardlock_protocol::{Name, Version, WallMs};
+
+    use super::*;
+
+    #[test]
+    fn a_path_is_listed_unless_its_deletion_is_later_than_its_page() {
+        let row = |(path, revision, deleted)| {
+            let (path, revision, content_type) = (Name::bound(path), Revision(revision), String::new());
+            let (version, updated) = (Version(1), WallMs(0));
+            let view = ConfigView { path, version, revision, updated, deleted, content_type, size: 0, value: None };
+            Row { shard: GroupId(1), view }
+        };
+        let rows = [("a", 4, true), ("b", 6, false), ("c", 6, true), ("d", 6, false), ("f", 6, true)].map(row);
+        let pages = [["a", "d"], ["c", "e"]].map(|paths| (Revision(5), PathList::from_iter(paths)));
+        assert_eq!(Rows::sorted(rows.into()).into_paths(&pages), PathList::from_iter(["a", "b", "d", "e"]));
+    }
 }

@@ -89,7 +89,7 @@ impl Subscription {
             drop(read);
             read = self.read().await?;
         }
-        let (Step { rows, token, complete_at, memory }, replaces) = read;
+        let (Step { rows, token, complete_at, memory, .. }, replaces) = read;
         let ahead = rows.iter().filter(|row| Some(&row.view.revision) > token.positions.get(&row.shard));
         let ahead = ahead.map(|row| (row.view.path.clone(), row.view.revision)).collect();
         self.joined = Some(Joined { _follower: follower, inbox, read: token.clone(), ahead });

@@ -71,7 +71,10 @@ async fn nothing_shows_a_transaction_before_its_last_shard_does() {
         commit(&shards, 1, &paths[1]);
         sleep(SECOND).await;
     };
-    let (snapshot, page, ()) = tokio::join!(client.snapshot("p/"), client.configs("p/", None, 10, 5 * SECOND), finish);
+    let (paths, page) =
+        (client.raw().snapshot("p/", ScanDetail::Paths, 5 * SECOND), client.configs("p/", None, 10, 5 * SECOND));
+    let (snapshot, paths, page, ()) = tokio::join!(client.snapshot("p/"), paths, page, finish);
+    assert_eq!(paths.unwrap().paths.len(), 2);
     assert_eq!((snapshot.unwrap().values.len(), page.unwrap().len(), cache.snapshot().len()), (2, 2, 2));
 }
 
