@@ -14,6 +14,8 @@ mod features;
 mod gateway;
 #[path = "log/support.rs"]
 mod log_support;
+#[path = "costs/scaling.rs"]
+mod scaling;
 #[path = "cluster/support.rs"]
 mod support;
 

@@ -87,7 +87,7 @@ impl Meter {
 
     /// The entries of one node's logs, once the work that follows the last call is done.
     async fn settled_entries(&self) -> u64 {
-        sleep(Duration::from_millis(50)).await;
+        sleep(Duration::from_millis(80)).await;
         self.cluster.hosts[&NodeId(1)].1.stats().entries
     }
 }

@@ -109,14 +109,14 @@ pub(super) fn measure(runtime: &Runtime, client: &Client, sessions: &[SessionId]
     counts.map(|(what, count)| (what, count as f64 / (CLIENTS * OPERATIONS) as f64)).into()
 }
 
-struct Counts {
-    allocations: u64,
-    bytes: u64,
-    polls: u64,
+pub(super) struct Counts {
+    pub(super) allocations: u64,
+    pub(super) bytes: u64,
+    pub(super) polls: u64,
 }
 
 /// Counts the work of all tasks while the clients run.
-fn count(runtime: &Runtime, clients: impl Future) -> Counts {
+pub(super) fn count(runtime: &Runtime, clients: impl Future) -> Counts {
     let mut clients = pin!(clients);
     let uncounted = poll_fn(|context| {
         let mut polled = Poll::Pending;
