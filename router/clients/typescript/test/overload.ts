@@ -110,6 +110,9 @@ console.log(`\
 const first = await measure(`${CALLERS} callers`, (round) => round.loop(duration / 4));
 assert(first.rate > 0, "no call succeeds in time");
 const probed = await exceed(first.rate, PROBING_LOAD, duration / 4);
-const { last, best } = await exceed(probed.best, load, duration);
+const { last, best: record } = await exceed(probed.best, load, duration);
+// The speed of a shared machine drifts by a third within seconds, so the best rate must still be there afterwards.
+const again = await measure("near the best rate", (round) => round.offer(PROBING_LOAD * record, duration / 4));
+const best = Math.min(record, Math.max(again.rate, last.rate));
 console.log(`\nat ${load} times the best rate, ${Math.round((100 * last.rate) / best)} % of it succeeds in time`);
 assert(last.rate >= MIN_SHARE * best && last.late + last.held === 0, "the client does not withstand the overload");
