@@ -54,17 +54,17 @@ func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 		return ctx, func() {}
 	}
 	limit, cancel := context.WithCancel(context.Background())
-	stop := afterGrace(ctx, limit, cancel)
+	stop := cancelAfter(ctx, grace, limit, cancel)
 	return limit, func() {
 		stop()
 		cancel()
 	}
 }
 
-// afterGrace cancels limit a little after ctx has ended, unless stop is called before that end.
-func afterGrace(ctx, limit context.Context, cancel context.CancelFunc) (stop func() bool) {
+// cancelAfter cancels limit this long after ctx has ended, unless stop is called before that end.
+func cancelAfter(ctx context.Context, delay time.Duration, limit context.Context, cancel func()) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
-		sleep(limit, grace)
+		sleep(limit, delay)
 		cancel()
 	})
 }

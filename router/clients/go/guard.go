@@ -241,7 +241,7 @@ func (g *guard) releaseInTime() error {
 	if deadline.IsZero() || time.Since(deadline) > staleDeadline || time.Until(deadline) > releaseWait {
 		return g.release(context.Background())
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), 0)+grace)
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), 0)+g.graceLeft())
 	defer cancel()
 	if err := g.release(ctx); codeOf(err) != ErrOutcomeUnknown {
 		return err
@@ -253,8 +253,16 @@ func (g *guard) releaseInTime() error {
 func (g *guard) releaseWithGrace(ctx context.Context) error {
 	limit, cancel := context.WithTimeout(context.Background(), releaseWait)
 	defer cancel()
-	defer afterGrace(ctx, limit, cancel)()
+	defer cancelAfter(ctx, g.graceLeft(), limit, cancel)()
 	return g.release(limit)
+}
+
+// graceLeft returns the grace of the release. A grant that has arrived after the deadline has used some of it.
+func (g *guard) graceLeft() time.Duration {
+	if g.origin.deadline.IsZero() {
+		return grace
+	}
+	return grace - min(max(g.acquired.Sub(g.origin.deadline), 0), grace)
 }
 
 func (g *guard) release(ctx context.Context) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -73,6 +74,32 @@ func TestAReleaseThatTakesTooLongKeepsItsNameUntilItIsAnswered(t *testing.T) {
 		if _, err := pool.claim(t.Context(), &acquisition{keys: keys, waits: true}); err != nil {
 			t.Fatalf("a claim after the answer: %v", err)
 		}
+	}
+}
+
+func TestALateGrantAndItsReleaseShareOneGrace(t *testing.T) {
+	for name, release := range map[string]func(*guard, context.Context) error{
+		"Do":     (*guard).releaseWithGrace,
+		"Unlock": func(g *guard, _ context.Context) error { return g.releaseInTime() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &Client{observer: new(observer)}
+			s := &Session{client: c, ttl: time.Hour, deadline: time.Now().Add(time.Hour), guards: map[*guard]struct{}{}}
+			s.life, s.ctx = t.Context(), t.Context()
+			a := &acquisition{keys: []key{{KindLock, "a"}}, deadline: time.Now()}
+			claim, _ := newPool(c).claim(t.Context(), a)
+			ctx, cancel := context.WithDeadline(t.Context(), a.deadline)
+			defer cancel()
+			g := &guard{origin: a, giveBack: func(ctx context.Context) error {
+				pauseFor(ctx, t.Context(), time.Minute)
+				return nil
+			}}
+			time.Sleep(grace * 3 / 4)
+			g.adopt(ctx, s, claim, time.Time{})
+			if release(g, ctx); time.Since(a.deadline) != grace {
+				t.Errorf("%s returns %v after the deadline", name, time.Since(a.deadline))
+			}
+		})
 	}
 }
 
