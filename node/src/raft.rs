@@ -11,6 +11,7 @@ mod digest;
 mod duty_cycle;
 mod election;
 mod election_timer;
+mod favorite;
 mod followers;
 mod handle;
 mod hibernation;

@@ -246,7 +246,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     {
         let (client, follower) = (self.clone(), Arc::clone(&self.follower));
         let window = Arc::new(Semaphore::new(BYTES_IN_FLIGHT));
-        let appends = Box::pin(batched(input, Arc::clone(&follower), Arc::clone(&self.traffic.load)));
+        let appends = Box::pin(batched(input, Arc::clone(&follower), self.node, Arc::clone(&self.traffic)));
         let answers = throttled(appends, Arc::clone(&follower), Arc::clone(&self.traffic.load))
             .then(move |rpc| {
                 let bytes = rpc.entries.iter().map(payload_bytes).sum::<usize>().min(BYTES_IN_FLIGHT);

@@ -5,7 +5,7 @@
 //! - An append without entries only carries a new commit index. A busy group sends its next entries soon, which saves
 //!   half of all appends.
 //! - While the node is short of cores, a *spare* follower gets its entries in batches. That is one which the last commit
-//!   did not need. If an entry is not committed quickly without it, it gets all that waits.
+//!   did not need, unless it is the node's [favorite](super::favorite). If an entry is not committed quickly without it, it gets all that waits.
 //!
 //! The library takes the answer to a merged append for everything that it has sent before.
 //!
@@ -18,12 +18,13 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures_util::{Stream, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
+use wardlock_placement::NodeId;
 
 use super::{
     followers::Follower,
+    snapshot::Traffic,
     throttle::{Append, payload_bytes},
 };
-use crate::pacer::load::Load;
 
 /// The longest wait for later appends. When a group falls silent, its followers apply the last entries this much later.
 const LINGER: Duration = Duration::from_millis(20);
@@ -34,8 +35,9 @@ const BATCH_BYTES: usize = 64 << 10;
 /// The share of its time for which a thread must wait for a core. With cores to spare, the quicker follower should win.
 const SHORT_OF_CORES: f64 = 0.04;
 
-#[derive(Default)]
 struct Outbox {
+    /// Batches leave at whole multiples of [`LINGER`] after this time.
+    origin: Instant,
     waiting: Option<Waiting>,
     commit: Option<u64>,
     /// The last index of each append that is not committed yet, and when it arrived.
@@ -50,6 +52,10 @@ struct Waiting {
 }
 
 impl Outbox {
+    fn new(origin: Instant) -> Outbox {
+        Outbox { origin, waiting: None, commit: None, uncommitted: VecDeque::new(), is_spare: false }
+    }
+
     /// Notes the leader's commit index. `may_be_spare` is asked if the group has quickly committed up to that index.
     fn note_commit(&mut self, commit: Option<u64>, now: Instant, may_be_spare: impl FnOnce() -> bool) {
         if commit <= self.commit {
@@ -88,7 +94,9 @@ impl Outbox {
             return Some(*since);
         }
         let hedge = self.uncommitted.front().map(|(_, arrived)| *arrived + HEDGE);
-        hedge.into_iter().chain([*since + LINGER]).min()
+        let period = (*since - self.origin).as_nanos() / LINGER.as_nanos();
+        let period_end = self.origin + Duration::from_nanos_u128((period + 1) * LINGER.as_nanos());
+        hedge.into_iter().chain([period_end]).min()
     }
 
     fn take(&mut self) -> Option<Append> {
@@ -103,12 +111,17 @@ impl Waiting {
 }
 
 /// Passes the library's appends for a follower through an outbox.
-pub(super) fn batched<S>(appends: S, follower: Arc<Follower>, load: Arc<Load>) -> impl Stream<Item = Append> + Send
+pub(super) fn batched<S>(
+    appends: S,
+    follower: Arc<Follower>,
+    node: NodeId,
+    traffic: Arc<Traffic>,
+) -> impl Stream<Item = Append> + Send
 where
     S: Stream<Item = Append> + Send + Unpin,
 {
-    let start = (appends.fuse(), Outbox::default(), follower, load);
-    let sent = stream::unfold(start, |(mut appends, mut outbox, follower, load)| async move {
+    let start = (appends.fuse(), Outbox::new(traffic.favorite.origin), follower, traffic);
+    let sent = stream::unfold(start, move |(mut appends, mut outbox, follower, traffic)| async move {
         let append = loop {
             let next = match outbox.due() {
                 None => appends.next().await,
@@ -118,13 +131,15 @@ where
             let Some(append) = next else { break outbox.take()? };
             let (commit, now) = (append.leader_commit.map(|log_id| log_id.index), Instant::now());
             outbox.note_commit(commit, now, || {
-                follower.acknowledged(append.vote.leader_id.term) < commit && load.shares(now).waiting >= SHORT_OF_CORES
+                let was_in_quorum = follower.acknowledged(append.vote.leader_id.term) >= commit;
+                let is_short = traffic.load.shares(now).waiting >= SHORT_OF_CORES;
+                is_short && !traffic.favorite.note(node, was_in_quorum, now) && !was_in_quorum
             });
             if let Some(earlier) = outbox.push(append, now) {
                 break earlier;
             }
         };
-        Some((append, (appends, outbox, follower, load)))
+        Some((append, (appends, outbox, follower, traffic)))
     });
     sent.fuse()
 }
@@ -151,7 +166,8 @@ mod tests {
 
     /// How long the second entry waits if the first took this long to commit.
     fn wait_after(commit_time: Duration, may_be_spare: bool, size: usize) -> Duration {
-        let (mut outbox, began) = (Outbox::default(), Instant::now());
+        let began = Instant::now();
+        let mut outbox = Outbox::new(began);
         outbox.push(append(0, &[1], 0), began);
         assert_eq!(outbox.due(), Some(began));
         outbox.take();
@@ -171,7 +187,7 @@ mod tests {
 
     #[test]
     fn appends_that_do_not_follow_each_other_are_not_merged() {
-        let (mut outbox, now) = (Outbox::default(), Instant::now());
+        let (mut outbox, now) = (Outbox::new(Instant::now()), Instant::now());
         assert!(outbox.push(append(5, &[1], 0), now).is_none());
         assert_eq!(outbox.push(append(2, &[1], 0), now).unwrap().entries[0].log_id.index, 6);
     }
@@ -182,7 +198,7 @@ mod tests {
         fn all_entries_are_sent_in_order_and_in_time(
             steps in vec((vec(0..40_000_usize, 0..3), 0..3_u64, 0..3_000_u64, any::<bool>()), 1..80),
         ) {
-            let (mut outbox, mut now) = (Outbox::default(), Instant::now());
+            let (mut outbox, mut now) = (Outbox::new(Instant::now()), Instant::now());
             let (mut last, mut commit, mut sent) = (0, 0, Vec::new());
             for (sizes, committed, micros, may_be_spare) in steps {
                 let before = now;

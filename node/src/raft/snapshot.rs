@@ -15,6 +15,7 @@ use wardlock_wire::{
     raft::{LogPos, SnapshotMeta},
 };
 
+use super::favorite::Favorite;
 use crate::{disk::snapshots::Snapshots, environment::Environment, memory::Memory, pacer::load::Load};
 
 /// Smaller parts are joined.
@@ -46,13 +47,14 @@ impl SnapshotData {
     }
 }
 
-/// The snapshots that a node sends and receives. All its groups share this.
+/// The snapshots that a node sends and receives, and the pace of its appends. All its groups share this.
 #[derive(Debug)]
 pub struct Traffic {
     pub(super) sending: Semaphore,
     arriving: Mutex<Option<Arriving>>,
     memory: Arc<Memory>,
     pub(super) load: Arc<Load>,
+    pub(super) favorite: Favorite,
     pub(super) environment: Environment,
 }
 
@@ -77,7 +79,8 @@ impl Default for Traffic {
 
 impl Traffic {
     pub(crate) fn within(memory: Arc<Memory>, load: Arc<Load>, environment: Environment) -> Traffic {
-        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory, load, environment }
+        let favorite = Favorite::new(Instant::now());
+        Traffic { sending: Semaphore::new(1), arriving: Mutex::default(), memory, load, favorite, environment }
     }
 
     /// Takes a part. Parts must come in order, and an empty one at offset 0 starts again.
