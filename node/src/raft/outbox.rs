@@ -5,7 +5,8 @@
 //! - An append without entries only carries a new commit index. A busy group sends its next entries soon, which saves
 //!   half of all appends.
 //! - While the node is short of cores, a *spare* follower gets its entries in batches. That is one which the last commit
-//!   did not need, unless it is the node's [favorite](super::favorite). If an entry is not committed quickly without it, it gets all that waits.
+//!   did not need, unless it is the node's [favorite](super::favorite). If an entry is not committed quickly without
+//!   it, it gets all that waits.
 //!
 //! The library takes the answer to a merged append for everything that it has sent before.
 //!

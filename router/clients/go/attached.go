@@ -2,7 +2,6 @@ package wardlock
 
 import (
 	"bytes"
-	"maps"
 	"slices"
 )
 
@@ -14,16 +13,18 @@ type attachment struct{ attached []byte }
 
 func (a *attachment) receive(attached []byte) { a.attached = attached }
 
-// add copies the value of these fields, if they have one, and returns the fields that refer to it.
-func (a *attachment) add(f fields) fields {
-	data, ok := f["value"].([]byte)
-	if !ok {
-		return f
-	}
-	f = maps.Clone(f)
-	f["value"], f["encoding"] = span{len(a.attached), len(data)}, "attached"
+// add copies a value, and returns its place.
+func (a *attachment) add(data []byte) *span {
 	a.attached = append(a.attached, data...)
-	return f
+	return &span{len(a.attached) - len(data), len(data)}
+}
+
+// attach copies the value of a change, if it is a put, and returns the change that refers to it.
+func (a *attachment) attach(c change) change {
+	if c.Encoding != "" {
+		c.Value = a.add(c.data)
+	}
+	return c
 }
 
 // share returns a value without copying it, so it keeps the other values of its answer in memory.

@@ -10,27 +10,37 @@ import (
 // fields are the members of a JSON object in a request.
 type fields map[string]any
 
+// A change is the body of a put, or an operation of a transaction. It is no map, because encoding one takes much longer.
+type change struct {
+	Op              string  `json:"op,omitzero"`
+	Path            *string `json:"path,omitzero"`
+	Value           *span   `json:"value,omitzero"`
+	Encoding        string  `json:"encoding,omitzero"`
+	ContentType     *string `json:"contentType,omitzero"`
+	KeepType        bool    `json:"keepType,omitzero"`
+	ExpectedVersion *uint64 `json:"expectedVersion,omitzero"`
+
+	data []byte // the value of a put, until it is attached
+}
+
 // A WriteOption changes a call of [Client.Put] or [Client.Delete].
-type WriteOption func(fields)
+type WriteOption func(*change)
 
 // IfVersion makes the call fail with [ErrVersionMismatch] unless the path is at this version. Version 0 means that it
 // has no value.
-func IfVersion(version uint64) WriteOption { return func(f fields) { f["expectedVersion"] = version } }
+func IfVersion(version uint64) WriteOption { return func(c *change) { c.ExpectedVersion = &version } }
 
 // WithContentType sets the media type of the value. Without it, a path keeps a type that was named earlier. Any other
 // path gets text/plain for UTF-8, and application/octet-stream for other bytes.
 func WithContentType(mediaType string) WriteOption {
-	return func(f fields) {
-		f["contentType"] = mediaType
-		delete(f, "keepType")
-	}
+	return func(c *change) { c.ContentType, c.KeepType = &mediaType, false }
 }
 
-func (f fields) with(options []WriteOption) fields {
+func (c change) with(options []WriteOption) change {
 	for _, option := range options {
-		option(f)
+		option(&c)
 	}
-	return f
+	return c
 }
 
 func configPath(path string) string { return "/config/" + url.PathEscape(path) }
@@ -54,16 +64,19 @@ func (c *Client) Put(ctx context.Context, path string, data []byte, options ...W
 		Version uint64 `json:"version"`
 	}
 	var value attachment
-	body := value.add(putFields(data, options))
+	body := value.attach(newPut(data, options))
 	err := c.callWithValues(ctx, http.MethodPut, configPath(path), body, value, &put)
 	return put.Version, err
 }
 
 // Delete deletes the value of a path, or fails with [ErrNoValue].
 func (c *Client) Delete(ctx context.Context, path string, options ...WriteOption) error {
-	target, query := configPath(path), url.Values{}
-	for name, value := range (fields{}).with(options) {
-		query.Set(name, fmt.Sprint(value))
+	target, query, wanted := configPath(path), url.Values{}, change{}.with(options)
+	if wanted.ContentType != nil {
+		return newError(ErrInvalid, nil, "a deletion takes no content type")
+	}
+	if wanted.ExpectedVersion != nil {
+		query.Set("expectedVersion", fmt.Sprint(*wanted.ExpectedVersion))
 	}
 	if len(query) > 0 {
 		target += "?" + query.Encode()

@@ -3,7 +3,9 @@ package wardlock
 import (
 	"bytes"
 	"context"
+	"maps"
 	"net/http"
+	"slices"
 )
 
 // A Txn is a transaction. If all its conditions hold, the operations in Then run, and otherwise those in Else. Other
@@ -52,20 +54,20 @@ func (g *guard) condition(i int) Condition {
 }
 
 // An Op is an operation in a transaction.
-type Op struct{ fields }
+type Op struct{ change change }
 
 // OpGet reads a path.
-func OpGet(path string) Op { return Op{fields{"op": "get", "path": path}} }
+func OpGet(path string) Op { return Op{change{Op: "get", Path: &path}} }
 
 // OpPut sets the value of a path, as [Client.Put] does. It takes the option [WithContentType].
 func OpPut(path string, data []byte, options ...WriteOption) Op {
-	f := putFields(bytes.Clone(data), options)
-	f["op"], f["path"] = "put", path
-	return Op{f}
+	put := newPut(bytes.Clone(data), options)
+	put.Op, put.Path = "put", &path
+	return Op{put}
 }
 
 // OpDelete deletes the value of a path, if it has one.
-func OpDelete(path string) Op { return Op{fields{"op": "delete", "path": path}} }
+func OpDelete(path string) Op { return Op{change{Op: "delete", Path: &path}} }
 
 // A TxnResult is the outcome of a transaction.
 type TxnResult struct {
@@ -81,12 +83,12 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
 	var values attachment
 	body := struct {
 		Compare   []fields `json:"compare,omitempty"`
-		Success   []fields `json:"success,omitempty"`
-		Failure   []fields `json:"failure,omitempty"`
+		Success   []change `json:"success,omitempty"`
+		Failure   []change `json:"failure,omitempty"`
 		UniqueKey bool     `json:"uniqueKey"`
-	}{Success: opFields(txn.Then, &values), Failure: opFields(txn.Else, &values), UniqueKey: true}
+	}{Success: changes(txn.Then, &values), Failure: changes(txn.Else, &values), UniqueKey: true}
 	for _, condition := range txn.If {
-		body.Compare = append(body.Compare, values.add(condition.fields))
+		body.Compare = append(body.Compare, condition.attachTo(&values))
 	}
 	var response struct {
 		attachment `json:"-"`
@@ -96,7 +98,7 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
 	if err := c.callWithValues(ctx, http.MethodPost, "/txn", body, values, &response); err != nil {
 		return TxnResult{}, err
 	}
-	result := TxnResult{Succeeded: response.Branch == "success"}
+	result := TxnResult{Succeeded: response.Branch == "success", Values: slices.Grow([]Value(nil), len(response.Results))}
 	for _, document := range response.Results {
 		value, err := document.decode(response.attachment)
 		if err != nil {
@@ -107,9 +109,21 @@ func (c *Client) Commit(ctx context.Context, txn Txn) (TxnResult, error) {
 	return result, nil
 }
 
-func opFields(ops []Op, values *attachment) (all []fields) {
-	for _, op := range ops {
-		all = append(all, values.add(op.fields))
+func changes(ops []Op, values *attachment) []change {
+	all := make([]change, len(ops))
+	for i, op := range ops {
+		all[i] = values.attach(op.change)
 	}
 	return all
+}
+
+// attachTo copies the value of a comparison, if it has one, and returns the fields that refer to it.
+func (c Condition) attachTo(values *attachment) fields {
+	data, ok := c.fields["value"].([]byte)
+	if !ok {
+		return c.fields
+	}
+	f := maps.Clone(c.fields)
+	f["value"], f["encoding"] = values.add(data), "attached"
+	return f
 }

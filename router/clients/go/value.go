@@ -43,11 +43,11 @@ func (d valueDocument) decode(from attachment) (v Value, err error) {
 	return v, err
 }
 
-// putFields returns the fields of a put. Its type is only a guess, so that of the path takes precedence.
-func putFields(data []byte, options []WriteOption) fields {
-	f := fields{"value": data, "contentType": "application/octet-stream", "keepType": true}
+// newPut returns a put. Its type is only a guess, so that of the path takes precedence.
+func newPut(data []byte, options []WriteOption) change {
+	guess := "application/octet-stream"
 	if utf8.Valid(data) {
-		f["contentType"] = "text/plain; charset=utf-8"
+		guess = "text/plain; charset=utf-8"
 	}
-	return f.with(options)
+	return change{Encoding: "attached", ContentType: &guess, KeepType: true, data: data}.with(options)
 }
