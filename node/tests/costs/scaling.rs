@@ -75,7 +75,7 @@ impl Bench {
         join_all((0..instances).map(register)).await;
     }
 
-    /// The least work of three calls, because any may meet a round of heartbeats. A call before them finds the leaders.
+    /// The least work of several calls, because the first finds the leaders, and any may meet a round of heartbeats.
     fn work<T>(&self, call: impl AsyncFn(&Bench) -> T) -> Counts {
         let once = |_| {
             self.runtime.block_on(async { sleep(AFTERMATH).await });
@@ -84,7 +84,7 @@ impl Bench {
                 sleep(AFTERMATH).await;
             })
         };
-        (0..4).map(once).skip(1).min_by_key(|counts| counts.polls).expect("three calls")
+        (0..8).map(once).min_by_key(|counts| counts.polls).expect("a call")
     }
 }
 
