@@ -22,6 +22,9 @@ use super::{
 /// the IOPS of common cloud volumes.
 const SYNC_INTERVAL: Duration = Duration::from_micros(500);
 
+/// The number of active workers once the log has ended. It stays, so that every worker sees the end.
+const ENDED: usize = usize::MAX;
+
 /// Returns the time that a sync takes now.
 pub(crate) type Latency = Box<dyn Fn() -> Duration + Send + Sync>;
 
@@ -150,8 +153,7 @@ impl Pipeline {
                 self.writer.lock().fail(&error);
             }
         }
-        // The inactive workers must see the end, too.
-        self.depth.send_replace(self.workers);
+        self.depth.send_replace(ENDED);
     }
 
     /// Commits the queue. Returns the number of new entries, or `None` if another worker has taken them.
@@ -167,7 +169,7 @@ impl Pipeline {
             let shortest = writer.counters.timings.lock().shortest_sync(began + took);
             let syncing = (shortest.div_duration_f64(SYNC_INTERVAL) as usize).clamp(1, self.workers);
             let depth = syncing + usize::from(writer.is_flushing);
-            self.depth.send_if_modified(|known| std::mem::replace(known, depth) < depth);
+            self.depth.send_if_modified(|known| *known != ENDED && std::mem::replace(known, depth) < depth);
         }
         Ok(Some(written.entries))
     }
@@ -175,7 +177,7 @@ impl Pipeline {
     /// Copies the journal's rows into the database, while the other workers add to the journal.
     fn flush_if_due(&self) -> Result<(), WriteError> {
         let Some(flush) = self.writer.lock().begin_concurrent_flush()? else { return Ok(()) };
-        self.depth.send_modify(|depth| *depth += 1);
+        self.depth.send_modify(|depth| *depth = depth.saturating_add(1));
         let flushed = flush.commit()?;
         self.writer.lock().end_concurrent_flush(flushed);
         Ok(())
