@@ -1,0 +1,136 @@
+//! Measures how one client keeps its deadlines when it is offered more locks than its cluster can serve.
+//!
+//! Each call takes and releases a lock with a new name, under tokio's `timeout`. The best rate is the highest one at which
+//! calls have succeeded in time, under any load. The program offers a multiple of it, and starts again if that sets a
+//! new record. It fails unless 80 % of the best rate still succeeds in time, no call returns more than 100 ms late, and no
+//! lock is held a second later.
+
+use std::{
+    env,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_util::task::TaskTracker;
+use wardlock_client::{Client, Kind, raw::protocol::Query};
+
+const DURATION: Duration = Duration::from_secs(6);
+const MAX_DELAY: Duration = Duration::from_millis(100);
+const MIN_SHARE: f64 = 0.8;
+/// The callers of the first estimate.
+const CALLERS: usize = 1_024;
+/// A smaller gain over the best rate is noise.
+const MIN_GAIN: f64 = 1.05;
+
+/// One kind of load, with its counts.
+struct Round {
+    client: Client,
+    deadline: Duration,
+    calls: TaskTracker,
+    started: AtomicU64,
+    in_time: AtomicU64,
+    late: AtomicU64,
+}
+
+struct Figures {
+    /// The calls that have succeeded in time, per second.
+    rate: f64,
+    late: u64,
+    held: usize,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let argument = |number, default: &str| env::args().nth(number).unwrap_or_else(|| default.to_owned());
+    let load: f64 = argument(1, "2").parse().context("LOAD must be a number")?;
+    let deadline = Duration::from_millis(argument(2, "250").parse().context("DEADLINE_MS must be a whole number")?);
+    ensure!(load > 1.0 && load.is_finite(), "LOAD must exceed 1");
+    let client = Client::at(&env::var("WARDLOCK_SERVER").context("WARDLOCK_SERVER")?, None).await?;
+
+    println!("| load | in time/s | failed | over 100 ms late | held afterwards |\n|---|---|---|---|---|");
+    let mut best =
+        measure(&client, deadline, &format!("{CALLERS} callers"), async |round| round.call_in_loops()).await?.rate;
+    ensure!(best > 0.0, "no call succeeds in time");
+    let last = loop {
+        let offered = load * best;
+        let title = format!("{offered:.0} calls/s");
+        let figures = measure(&client, deadline, &title, async |round| round.offer(offered).await).await?;
+        let is_record = figures.rate >= MIN_GAIN * best;
+        best = best.max(figures.rate);
+        if !is_record {
+            break figures;
+        }
+    };
+    println!("\nat {load} times the best rate, {:.0} % of it succeeds in time", 100.0 * last.rate / best);
+    let withstands = last.rate >= MIN_SHARE * best && last.late == 0 && last.held == 0;
+    ensure!(withstands, "the client does not withstand the overload");
+    Ok(())
+}
+
+/// Runs a round, and prints its result.
+async fn measure(
+    client: &Client,
+    deadline: Duration,
+    title: &str,
+    load: impl AsyncFnOnce(&Arc<Round>),
+) -> Result<Figures> {
+    let [started, in_time, late] = [0; 3].map(AtomicU64::new);
+    let round = Arc::new(Round { client: client.clone(), deadline, calls: TaskTracker::new(), started, in_time, late });
+    let began = Instant::now();
+    load(&round).await;
+    round.calls.close();
+    round.calls.wait().await;
+    let rate = round.in_time.load(Relaxed) as f64 / began.elapsed().as_secs_f64();
+    // Cancels and releases go on in the background.
+    sleep(Duration::from_secs(1)).await;
+    let all =
+        Query::List { kind: Kind::Lock, prefix: String::new(), held: None, session: None, after: None, limit: 1_000 };
+    let (held, late) = (client.raw().list(all, DURATION).await?.len(), round.late.load(Relaxed));
+    let failed = round.started.load(Relaxed) - round.in_time.load(Relaxed);
+    println!("| {title} | {rate:.0} | {failed} | {late} | {held} |");
+    Ok(Figures { rate, late, held })
+}
+
+impl Round {
+    /// Starts callers that make one call after the other.
+    fn call_in_loops(self: &Arc<Self>) {
+        let end = Instant::now() + DURATION / 2;
+        for round in std::iter::repeat_n(Arc::clone(self), CALLERS) {
+            self.calls.spawn(async move {
+                while Instant::now() < end {
+                    if !round.call(Instant::now()).await {
+                        // A caller that is refused at once would otherwise spin.
+                        sleep(round.deadline).await;
+                    }
+                }
+            });
+        }
+    }
+
+    /// Starts calls at a steady rate. A call's time counts from its place in that schedule, even if it starts late.
+    async fn offer(self: &Arc<Self>, rate: f64) {
+        let began = Instant::now();
+        for number in 0..(rate * DURATION.as_secs_f64()) as u64 {
+            let (round, arrival) = (Arc::clone(self), began + Duration::from_secs_f64(number as f64 / rate));
+            if Instant::now() < arrival {
+                sleep_until(arrival).await;
+            }
+            self.calls.spawn(async move { round.call(arrival).await });
+        }
+    }
+
+    /// Returns whether the call has succeeded in time.
+    async fn call(&self, arrival: Instant) -> bool {
+        let (name, due) = (format!("overload/{}", self.started.fetch_add(1, Relaxed)), arrival + self.deadline);
+        let locked = timeout_at(due, self.client.lock(&name).wait(self.deadline).run(async |_| ())).await;
+        let is_in_time = matches!(locked, Ok(Ok(()))) && Instant::now() <= due;
+        self.in_time.fetch_add(is_in_time.into(), Relaxed);
+        self.late.fetch_add((due.elapsed() > MAX_DELAY).into(), Relaxed);
+        is_in_time
+    }
+}
