@@ -40,6 +40,9 @@ const CONGESTED_BYTES: usize = 2 << 20;
 
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
+/// How long a report waits for other frames. An overloaded client has a report for each call that it refuses.
+const REPORT_DELAY: Duration = Duration::from_millis(10);
+
 /// The limit for the queued calls of a lane. A single frame always fits into an empty queue.
 const fn call_limit(lane: Lane) -> usize {
     match lane {
@@ -70,6 +73,8 @@ pub(super) struct Outgoing {
     connection: quinn::Connection,
     queue: Mutex<Queue>,
     wake: Signal,
+    /// Wakes the writer after [`REPORT_DELAY`].
+    wake_later: Signal,
 }
 
 struct Queue {
@@ -117,19 +122,20 @@ impl Outgoing {
         let queue = Mutex::new(Queue { bytes, frames: 0, writing: 0, taken: Instant::now(), state: LaneState::Open });
         let wake = Signal::default();
         wake.raise();
-        Outgoing { lane, call_bytes, cluster_version, connection, queue, wake }
+        Outgoing { lane, call_bytes, cluster_version, connection, queue, wake, wake_later: Signal::default() }
     }
 
     /// Queues a call.
     pub(super) fn call(&self, id: u64, body: &Body, is_measured: bool) -> Result<(), Unqueued> {
         let write = if is_measured { frame::write_measured_call } else { frame::write_call };
-        self.push(|buffer| write(id, body, self.call_bytes, buffer), |_| call_limit(self.lane))
+        self.push(|buffer| write(id, body, self.call_bytes, buffer), |_| call_limit(self.lane), &self.wake)
     }
 
     /// Queues a message for the peer's metrics or log. Returns whether the lane had room.
     pub(super) fn notify(&self, message: &Message) -> bool {
+        let wake = if matches!(message, Message::Retried(_)) { &self.wake_later } else { &self.wake };
         let write = |buffer: &mut BytesMut| frame::write(message, self.call_bytes, buffer);
-        self.push(write, |_| call_limit(self.lane)).is_ok()
+        self.push(write, |_| call_limit(self.lane), wake).is_ok()
     }
 
     /// See promise 3.
@@ -161,6 +167,7 @@ impl Outgoing {
         &self,
         encode: impl FnOnce(&mut BytesMut) -> Result<(), frame::FrameError>,
         limit: impl Fn(usize) -> usize,
+        wake: &Signal,
     ) -> Result<(), Unqueued> {
         let mut queue = self.queue.lock();
         if queue.state != LaneState::Open {
@@ -179,7 +186,7 @@ impl Outgoing {
         }
         queue.frames += 1;
         drop(queue);
-        self.wake.raise();
+        wake.raise();
         Ok(())
     }
 
@@ -218,6 +225,7 @@ impl ReplySink for Outgoing {
             self.push(
                 |buffer| frame::write(&Message::Reply { id, result }, limit, buffer),
                 |length| reply_limit(self.lane, length),
+                &self.wake,
             )
         };
         // A read can be repeated, so its reply becomes `Overloaded`. A write may have been applied, so its outcome is
@@ -245,7 +253,22 @@ impl ReplySink for Outgoing {
 }
 
 /// Writes the queue until the connection ends, or until the lane is finished and the peer has everything.
-pub(super) async fn write(outgoing: Arc<Outgoing>, mut stream: quinn::SendStream, timeout: Option<Arc<PeerTimeout>>) {
+pub(super) async fn write(outgoing: Arc<Outgoing>, stream: quinn::SendStream, timeout: Option<Arc<PeerTimeout>>) {
+    let delayed_wakeups = async {
+        loop {
+            outgoing.wake_later.wait().await;
+            tokio::time::sleep(REPORT_DELAY).await;
+            outgoing.wake.raise();
+        }
+    };
+    tokio::select! {
+        biased;
+        () = write_batches(&outgoing, stream, timeout) => {}
+        () = delayed_wakeups => {}
+    }
+}
+
+async fn write_batches(outgoing: &Outgoing, mut stream: quinn::SendStream, timeout: Option<Arc<PeerTimeout>>) {
     let mut gathers = false;
     loop {
         outgoing.wake.wait().await;
