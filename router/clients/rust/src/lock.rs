@@ -182,10 +182,11 @@ impl<'a> Lock<'a> {
             owner.check_not_own(self.kind, self.name, self.mode)?;
         }
         let wait = Wait::begin(self.name);
-        let result = match owner {
-            Owner::Session(session) => self.acquire_in(session, None).await,
+        let result = match (window::admit(owner.client().router(), self.wait).await, owner) {
+            (Err(refusal), _) => Err(refusal),
+            (Ok(()), Owner::Session(session)) => self.acquire_in(session, None).await,
             // Boxed, so that the future does not hold a second copy of the request.
-            Owner::Pool(client) => Box::pin(self.acquire_in_pool(client)).await,
+            (Ok(()), Owner::Pool(client)) => Box::pin(self.acquire_in_pool(client)).await,
         };
         wait.end(result.is_ok());
         result.map_err(|error| owner.client().router().closing.explain(error))

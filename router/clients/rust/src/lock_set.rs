@@ -24,7 +24,10 @@ use crate::{
     Client, Error, Session, SessionState,
     clock::BootTime,
     guard::Guard,
-    lock::{LockError, Owner, default_timeout, to_duration, to_millis, window::Ticket},
+    lock::{
+        LockError, Owner, default_timeout, to_duration, to_millis,
+        window::{self, Ticket},
+    },
     pool::{Claim, PooledAcquire},
     telemetry::Wait,
 };
@@ -176,9 +179,10 @@ impl<'a> LockSet<'a> {
         }
         let timeout = self.timeout.unwrap_or(default_timeout(self.wait));
         let wait = Wait::begin(members.first().map_or("", |first| first.key.name.as_str()));
-        let result = match self.owner {
-            Owner::Session(session) => self.acquire_in(session, None, members, self.wait, timeout).await,
-            Owner::Pool(client) => Box::pin(self.acquire_in_pool(client, members, timeout)).await,
+        let result = match (window::admit(self.owner.client().router(), self.wait).await, self.owner) {
+            (Err(refusal), _) => Err(refusal.into()),
+            (Ok(()), Owner::Session(session)) => self.acquire_in(session, None, members, self.wait, timeout).await,
+            (Ok(()), Owner::Pool(client)) => Box::pin(self.acquire_in_pool(client, members, timeout)).await,
         };
         wait.end(result.is_ok());
         result.map_err(|error| SetError { why: self.owner.client().router().closing.explain(error.why), ..error })

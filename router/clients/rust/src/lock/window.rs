@@ -4,6 +4,7 @@
 //! a caller's `timeout`, so it learns the callers' patience from the age at which they drop their requests. While that
 //! happens and answers are slow, a window limits the acquires in flight, so that they are answered in a third of that time.
 //! The others queue here, where giving up costs nothing. The newest goes first, because it has the most time left.
+//! If that queue is long, [`admit`] refuses the acquires with a short wait, before they have cost anything.
 //!
 //! # Promises
 //! 1. There is no window unless callers give up *and* answers are slow. Giving up on a busy lock throttles nobody.
@@ -21,6 +22,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
+    task::yield_now,
     time::{Instant, timeout},
 };
 
@@ -29,8 +31,15 @@ use crate::{Error, routing::ShardRouter};
 
 /// The ages at which a dropped request counts as a missed deadline.
 const PATIENCE: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(10);
+const PATIENCE_DECAY: f64 = 0.999;
+/// A process that is far behind drops each request at its first poll. So many in a row, without an answer, count as well.
+const EARLY_DROPS: u64 = 256;
+/// The patience of such callers, which their requests do not show.
+const USUAL_PATIENCE: Duration = Duration::from_millis(250);
 /// How long the window lasts after the last missed deadline.
 const LINGER: Duration = Duration::from_secs(1);
+/// A wait up to this length shows a caller with a deadline, which prefers a refusal to a long queue.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
 const FIRST_SIZE: f64 = 128.0;
 const MIN_SIZE: f64 = 32.0;
 /// The change of the size for each answer. In one round trip, the window grows by a quarter or shrinks by half.
@@ -43,6 +52,10 @@ pub(crate) struct Window {
     latency_us: AtomicU64,
     /// The lowest of those latencies. No window is small enough to beat it.
     fastest_us: AtomicU64,
+    /// How long the last admitted acquire has waited for its runtime, in microseconds.
+    lag_us: AtomicU64,
+    /// The requests since the last answer that were dropped too early to show a patience.
+    early_drops: AtomicU64,
     /// Whether the state has a limit. Without one, no request locks the state.
     is_limited: AtomicBool,
     state: Mutex<State>,
@@ -50,7 +63,14 @@ pub(crate) struct Window {
 
 impl Default for Window {
     fn default() -> Window {
-        Window { latency_us: 0.into(), fastest_us: u64::MAX.into(), is_limited: false.into(), state: Mutex::default() }
+        Window {
+            latency_us: 0.into(),
+            fastest_us: u64::MAX.into(),
+            lag_us: 0.into(),
+            early_drops: 0.into(),
+            is_limited: false.into(),
+            state: Mutex::default(),
+        }
     }
 }
 
@@ -91,8 +111,17 @@ impl State {
         self.queue.first_key_value().map_or(Duration::ZERO, |(_, (since, _))| since.elapsed())
     }
 
+    /// Returns whether the queue is too long for an impatient caller. The window lasts as long as it refuses callers.
+    fn sheds(&mut self, now: Instant) -> bool {
+        let Some(limit) = self.limit.as_mut().filter(|limit| self.queue.len() as f64 > limit.size / 2.0) else {
+            return false;
+        };
+        limit.until = now + LINGER;
+        true
+    }
+
     /// Gives the free places to queued requests.
-    fn admit(&mut self) {
+    fn fill(&mut self) {
         while self.has_room() {
             let is_starving = self.limit.as_ref().is_none_or(|limit| self.longest_wait() > 2 * limit.patience);
             let next = if is_starving { self.queue.pop_first() } else { self.queue.pop_last() };
@@ -101,6 +130,27 @@ impl State {
             let _ = wake.send(());
         }
     }
+}
+
+/// Refuses an acquire with this `wait` if it would only queue until its caller gives up.
+pub(crate) async fn admit(router: &ShardRouter, wait: Duration) -> Result<(), LockError> {
+    if !router.window.is_limited.load(Relaxed) {
+        return Ok(());
+    }
+    let began = Instant::now();
+    let unsent = Unsent::new(router, began, || true);
+    let check = || match !wait.is_zero() && wait <= SHORT_WAIT && router.window.state.lock().sheds(Instant::now()) {
+        true => Err(Error::Overloaded.into()),
+        false => Ok(()),
+    };
+    let admitted = async {
+        check()?;
+        // A `timeout` polls its future once even after its deadline, which must not cost a request and its cancel.
+        yield_now().await;
+        router.window.lag_us.store(began.elapsed().as_micros() as u64, Relaxed);
+        check()
+    };
+    unsent.end(admitted.await)
 }
 
 /// One acquire, from its arrival until its answer. Dropping it before [`Ticket::end`] means that its caller has given up.
@@ -143,7 +193,7 @@ impl<'a> Ticket<'a> {
         let Some(limit) = state.limit.as_mut().filter(|limit| self.arrived < limit.until) else {
             state.limit = None;
             self.window.is_limited.store(false, Relaxed);
-            state.admit();
+            state.fill();
             return Ok(None);
         };
         if is_hopeless {
@@ -155,7 +205,7 @@ impl<'a> Ticket<'a> {
         let (number, (wake, admitted)) = (state.arrivals, oneshot::channel());
         self.place = Some(number);
         state.queue.insert(number, (self.arrived, wake));
-        state.admit();
+        state.fill();
         Ok(Some(admitted))
     }
 
@@ -188,25 +238,34 @@ impl<'a> Ticket<'a> {
         let latency = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed()).saturating_sub(waited);
         let latency_us = latency.as_micros() as u64;
         self.window.latency_us.store(latency_us, Relaxed);
+        self.window.early_drops.store(0, Relaxed);
         let fastest = Duration::from_micros(self.window.fastest_us.fetch_min(latency_us, Relaxed));
         if self.patience.is_some() {
             let state = &mut *self.window.state.lock();
             if let Some(limit) = &mut state.limit {
-                limit.note_answer(latency, fastest, !state.queue.is_empty());
+                // A busy runtime also delays a call before it is sent, and again at its release.
+                let lag = Duration::from_micros(self.window.lag_us.load(Relaxed));
+                limit.note_answer(latency + lag, fastest, !state.queue.is_empty());
             }
         }
     }
 
-    fn give_up(&self) {
-        let patience = self.arrived.elapsed();
-        let is_slow = 2 * Duration::from_micros(self.window.latency_us.load(Relaxed)) >= patience;
-        // Promise 1.
-        if !PATIENCE.contains(&patience) || self.sent.is_some() && !is_slow {
-            return;
+    /// Returns the caller's patience, if its giving up is a sign of overload (promise 1).
+    fn missed_deadline(&self) -> Option<Duration> {
+        let age = self.arrived.elapsed();
+        if age < *PATIENCE.start() {
+            return (self.window.early_drops.fetch_add(1, Relaxed) >= EARLY_DROPS).then_some(USUAL_PATIENCE);
         }
+        let is_slow = 2 * Duration::from_micros(self.window.latency_us.load(Relaxed)) >= age;
+        (PATIENCE.contains(&age) && (self.sent.is_none() || is_slow)).then_some(age)
+    }
+
+    fn give_up(&self) {
+        let Some(patience) = self.missed_deadline() else { return };
         let (mut state, until) = (self.window.state.lock(), Instant::now() + LINGER);
         let limit = state.limit.get_or_insert(Limit { size: FIRST_SIZE, patience, until });
-        (limit.patience, limit.until) = (patience, until);
+        // A caller that has started late seems less patient than it is, so the estimate falls only slowly.
+        (limit.patience, limit.until) = (patience.max(limit.patience.mul_f64(PATIENCE_DECAY)), until);
         if self.sent.is_some() && self.patience.is_some() {
             limit.shrink();
         }
@@ -218,7 +277,7 @@ impl<'a> Ticket<'a> {
         let mut state = self.window.state.lock();
         if state.queue.remove(&number).is_none() {
             state.in_flight -= 1;
-            state.admit();
+            state.fill();
         }
     }
 }

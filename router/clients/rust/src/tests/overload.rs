@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wardlock_protocol::*;
 use wardlock_wire::{Op, Refusal, Response};
 
@@ -73,6 +73,34 @@ async fn a_request_that_cannot_meet_its_time_limit_is_refused_before_it_is_sent(
     let count = |expected: Result<(), LockError>| results.iter().filter(|result| **result == expected).count();
     let (granted, refused) = (count(Ok(())), count(Err(Error::Overloaded.into())));
     assert!(granted >= 2 * RATE * 9 / 10 && granted + refused >= results.len() * 98 / 100, "{granted} and {refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn most_of_the_excess_with_a_short_wait_is_refused_at_once() {
+    let client = cluster().client().await;
+    let results = twice_the_rate(|name| {
+        let (client, began) = (client.clone(), Instant::now());
+        async move {
+            let result = timeout(DEADLINE, client.lock(&name).wait(DEADLINE).run(async |_| ())).await;
+            result == Ok(Err(Error::Overloaded.into())) && began.elapsed() < MS
+        }
+    });
+    let refused = results.await.into_iter().filter(|is_refused| *is_refused).count();
+    assert!((3 * RATE / 2..=2 * RATE).contains(&refused), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_that_is_behind_stops_sending_requests_whose_deadline_has_passed() {
+    let fake = cluster();
+    let (client, deadline) = (fake.client().await, Instant::now());
+    assert!(is_in_time(client.clone(), "first".to_owned()).await);
+    for number in 0..2 * RATE {
+        assert!(timeout_at(deadline, client.lock(&number.to_string()).wait(DEADLINE).acquire()).await.is_err());
+        tokio::task::yield_now().await;
+    }
+    let sent = fake.writes().into_iter().filter(|it| matches!(it, Command::Acquire(it) if it.wait > Millis(0))).count();
+    assert!(sent < RATE / 2, "{sent}");
+    assert!(is_in_time(client, "last".to_owned()).await);
 }
 
 #[tokio::test(start_paused = true)]

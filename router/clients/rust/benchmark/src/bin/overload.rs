@@ -1,9 +1,8 @@
 //! Measures how one client keeps its deadlines when it is offered more locks than its cluster can serve.
 //!
-//! Each call takes and releases a lock with a new name, under tokio's `timeout`. The best rate is the highest one at which
-//! calls have succeeded in time, under any load. The program offers a multiple of it, and starts again if that sets a
-//! new record. It fails unless 80 % of the best rate still succeeds in time, no call returns more than 100 ms late, and no
-//! lock is held a second later.
+//! Each call takes and releases a lock with a new name, under tokio's `timeout`. The best rate is that of callers that
+//! never pause. The program offers a multiple of it, whatever becomes of the earlier calls. It fails unless 80 % of the best
+//! rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
 
 use std::{
     env,
@@ -22,10 +21,8 @@ use wardlock_client::{Client, Kind, raw::protocol::Query};
 const DURATION: Duration = Duration::from_secs(6);
 const MAX_DELAY: Duration = Duration::from_millis(100);
 const MIN_SHARE: f64 = 0.8;
-/// The callers of the first estimate.
+/// The callers that reach the best rate.
 const CALLERS: usize = 1_024;
-/// A smaller gain over the best rate is noise.
-const MIN_GAIN: f64 = 1.05;
 
 /// One kind of load, with its counts.
 struct Round {
@@ -53,19 +50,15 @@ async fn main() -> Result<()> {
     let client = Client::at(&env::var("WARDLOCK_SERVER").context("WARDLOCK_SERVER")?, None).await?;
 
     println!("| load | in time/s | failed | over 100 ms late | held afterwards |\n|---|---|---|---|---|");
-    let mut best =
-        measure(&client, deadline, &format!("{CALLERS} callers"), async |round| round.call_in_loops()).await?.rate;
-    ensure!(best > 0.0, "no call succeeds in time");
-    let last = loop {
-        let offered = load * best;
-        let title = format!("{offered:.0} calls/s");
-        let figures = measure(&client, deadline, &title, async |round| round.offer(offered).await).await?;
-        let is_record = figures.rate >= MIN_GAIN * best;
-        best = best.max(figures.rate);
-        if !is_record {
-            break figures;
-        }
-    };
+    let title = format!("{CALLERS} callers");
+    let best_rate = async || measure(&client, deadline, &title, async |round| round.call_in_loops()).await;
+    let before = best_rate().await?.rate;
+    ensure!(before > 0.0, "no call succeeds in time");
+    let offered = load * before;
+    let last =
+        measure(&client, deadline, &format!("{offered:.0} calls/s"), async |round| round.offer(offered).await).await?;
+    // The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
+    let best = before.midpoint(best_rate().await?.rate);
     println!("\nat {load} times the best rate, {:.0} % of it succeeds in time", 100.0 * last.rate / best);
     let withstands = last.rate >= MIN_SHARE * best && last.late == 0 && last.held == 0;
     ensure!(withstands, "the client does not withstand the overload");
@@ -127,10 +120,12 @@ impl Round {
     /// Returns whether the call has succeeded in time.
     async fn call(&self, arrival: Instant) -> bool {
         let (name, due) = (format!("overload/{}", self.started.fetch_add(1, Relaxed)), arrival + self.deadline);
+        // A call cannot return before it has begun.
+        let earliest_end = due.max(Instant::now());
         let locked = timeout_at(due, self.client.lock(&name).wait(self.deadline).run(async |_| ())).await;
         let is_in_time = matches!(locked, Ok(Ok(()))) && Instant::now() <= due;
         self.in_time.fetch_add(is_in_time.into(), Relaxed);
-        self.late.fetch_add((due.elapsed() > MAX_DELAY).into(), Relaxed);
+        self.late.fetch_add((earliest_end.elapsed() > MAX_DELAY).into(), Relaxed);
         is_in_time
     }
 }
