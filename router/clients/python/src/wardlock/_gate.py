@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Callable
 from contextvars import Context
 from dataclasses import dataclass
+from time import process_time
 from typing import TYPE_CHECKING, Any
 
 from ._clock import now
@@ -38,6 +39,8 @@ MEMORY = 1.0
 SWEEP_INTERVAL = WAIT_STAY / 4
 MAX_EXTRA_LATENCY = WAIT_STAY / 2
 """The latency that other operations may add, even for the most patient caller."""
+BUSY = 0.9
+"""From this share of a core, more operations at once only slow the process down. A cluster gains from them."""
 STANDSTILL = 1.0
 """If no operation ends for this long, the process is not what holds them up, and the gate lets all pass."""
 
@@ -78,6 +81,8 @@ class Gate:
         self._patience = math.inf
         """That of the latest caller that has given up or was refused."""
         self._latency = 0.0
+        self._cpu_time = 0.0
+        """That of the process when the places last changed."""
         self._least_latency = 0.0
         """The part of the latency that remains with few operations, such as that of a distant cluster."""
 
@@ -145,13 +150,15 @@ class Gate:
 
     def _resize(self, ticket: Ticket, latency: float, time: float) -> None:
         """Adapt the places to the first operation to end among those that have passed since they last changed."""
-        self._resized_at, self._latency = time, latency
+        cpu_time = process_time()
+        is_busy = cpu_time - self._cpu_time > BUSY * (time - self._resized_at)
+        self._resized_at, self._latency, self._cpu_time = time, latency, cpu_time
         if len(self._inside) < MIN_PLACES or latency < self._least_latency:
             self._least_latency = latency
             if self._places == self._max_places:
                 return
         patience = min(ticket.patience, self._patience if time < self._overloaded_until else math.inf)
-        target = self._least_latency + min(patience / 10, MAX_EXTRA_LATENCY)
+        target = self._least_latency + min(patience / (10 if is_busy else 4), MAX_EXTRA_LATENCY)
         factor = min(max(target / latency, 0.5), 1.25)
         self._places = min(max(round(self._places * factor), MIN_PLACES), self._max_places)
 
