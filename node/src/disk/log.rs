@@ -2,8 +2,8 @@
 //!
 //! Groups append to memory and to one queue. One [`LogWriter`] takes the whole queue, writes **one row** with the
 //! entries of all groups, commits once, and then confirms all of them. Reads come from memory. The rows are read only
-//! after a restart. A commit that consists of a row alone appends it to a journal, one run of pages. Every few dozen
-//! commits the rows move into the database. A small table beside the rows there has the hard state of each group:
+//! after a restart. A commit that consists of a row alone appends it to a journal, one run of pages. From time to time
+//! the rows move into the database. A small table beside the rows there has the hard state of each group:
 //! votes, purge points and committed positions.
 //!
 //! # Promises
