@@ -100,6 +100,8 @@ async fn a_process_that_is_behind_stops_sending_requests_whose_deadline_has_pass
     }
     let sent = fake.writes().into_iter().filter(|it| matches!(it, Command::Acquire(it) if it.wait > Millis(0))).count();
     assert!(sent < RATE / 2, "{sent}");
+    // The cluster first works through those that were sent.
+    sleep(2 * DEADLINE).await;
     assert!(is_in_time(client, "last".to_owned()).await);
 }
 
