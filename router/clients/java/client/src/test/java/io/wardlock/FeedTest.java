@@ -94,7 +94,7 @@ class FeedTest {
         sendPart(call, true, "b");
         sendPart(call, false, "c", "token", "t1");
         expect(CACHE + "&since=t1");
-        assertEquals(Set.of("a", "b", "c"), cache.snapshot().keySet());
+        await(() -> cache.snapshot().keySet().equals(Set.of("a", "b", "c")));
         cache.close();
         expectAbandon();
     }
