@@ -26,7 +26,7 @@ use wardlock_link::{
     PendingReply, Rejection, Transport,
     quic::{DialError, Endpoint, LinkConfig},
 };
-use wardlock_wire::Body;
+use wardlock_wire::{Body, FinishedRequest};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The wait of a command that names no limit.
@@ -505,6 +505,14 @@ struct Relayed {
 impl Transport for Relayed {
     fn call(&self, to: NodeId, lane: Lane, body: Body) -> PendingReply {
         self.endpoint.call(to, lane, body)
+    }
+
+    fn call_measured(&self, to: NodeId, lane: Lane, body: &Body) -> PendingReply {
+        self.endpoint.call_measured(to, lane, body)
+    }
+
+    fn report(&self, to: NodeId, request: FinishedRequest) {
+        self.endpoint.report(to, request);
     }
 }
 
