@@ -98,7 +98,7 @@ func (l *link) attempt(ctx, owner context.Context, line *line, r *request) (*soc
 	}
 	// Other changes run to their end, because a transaction that stops halfway holds up other clients.
 	s.forget(id, r.Method == http.MethodGet || r.isAcquire)
-	r.inDoubt, r.isCounted = r.inDoubt || r.changes, true
+	r.inDoubt, r.isCounted = r.inDoubt || r.changes, r.isCounted || !r.wasSentTooLate()
 	return s, answer{}, errInterrupted
 }
 

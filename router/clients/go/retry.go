@@ -43,6 +43,7 @@ type request struct {
 
 	inDoubt             bool // an attempt may have been applied
 	isCounted           bool // a gateway knows that the call has failed, if it has
+	began               time.Time
 	firstSent, lastSent time.Time
 	queued              time.Duration // the time spent behind the client's own calls, which is no outage
 }
@@ -50,6 +51,7 @@ type request struct {
 // do sends a request until it is answered (rules 4 and 5), and decodes the answer into result. The call also ends with
 // owner, the context of the client, session or guard that it belongs to, and then returns that context's cause.
 func (l *link) do(ctx, owner context.Context, r *request, result any) error {
+	r.began = time.Now()
 	line := &l.lines[0]
 	if r.class == classWait {
 		if line = l.reserveWait(ctx, owner); line == nil {

@@ -29,3 +29,8 @@ func (l *link) reportFailures() {
 		time.AfterFunc(reportDelay, l.reportFailures)
 	}
 }
+
+// wasSentTooLate reports whether a slow call has been at its gateway so briefly that its caller seems merely impatient there.
+func (r *request) wasSentTooLate() bool {
+	return time.Since(r.began) >= slowCall && time.Since(r.lastSent) < slowCall
+}

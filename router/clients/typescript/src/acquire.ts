@@ -1,5 +1,5 @@
 import { within } from "./abort.js";
-import type { AcquireState, CallOptions, Reply } from "./call.js";
+import { type AcquireState, type CallOptions, MIN_STALL, type Reply } from "./call.js";
 import { findError, hasCode, WardlockError } from "./errors.js";
 import { captureContext } from "./events.js";
 import { type Guard, PERSISTENT } from "./guard.js";
@@ -12,8 +12,6 @@ import { GIVE_UP, overloadError } from "./transport.js";
 export const MAX_WAIT = 24 * 24 * 3600 * 1000;
 /** @internal The time after the end of a wait in which the cluster's answer is still awaited. */
 export const ANSWER_GRACE = 900;
-/** A caller that has had no service for this long, and then aborts, has met an outage or an overload. */
-const MIN_STALL = 100;
 
 /** The limits of a wait for a lock or a leadership. */
 export interface WaitOptions {

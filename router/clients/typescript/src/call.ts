@@ -14,6 +14,8 @@ const RESEND_LIMIT = 300_000;
 /** The gateway's default and its minimum for the `timeout` of a call. */
 const GATEWAY_TIMEOUT = 5000;
 const MIN_GATEWAY_TIMEOUT = 100;
+/** A caller that has had no service for this long, and then aborts, has met an outage or an overload. */
+export const MIN_STALL = 100;
 
 export type Method = "GET" | "POST" | "PUT" | "DELETE";
 
@@ -117,6 +119,11 @@ export function serialize(request: Request): string {
   const attached = request.attached?.length;
   if (typeof body !== "string") return JSON.stringify({ method, path, body, key, attached });
   return `${JSON.stringify({ method, path, key, attached }).slice(0, -1)},"body":${body}}`;
+}
+
+/** Tells whether a slow call has been at its gateway so briefly that its caller seems merely impatient there. */
+export function wasSentTooLate(call: Call): boolean {
+  return now() - call.startedAt >= MIN_STALL && now() - call.sentAt < MIN_STALL;
 }
 
 /** Tells whether the last attempt was a wait or a stream that the gateway had accepted, and so failed only now. */

@@ -23,6 +23,7 @@ import {
   type Request,
   serialize,
   serializeAttempt,
+  wasSentTooLate,
   wasServed,
   withoutService,
 } from "./call.js";
@@ -147,7 +148,7 @@ export class Transport {
         leaveSignal();
         leaveOwner();
         if (acquire) acquire.mayBeApplied ||= Boolean(call.uncertain || call.id);
-        if (acquire) acquire.isCounted ||= Boolean(call.id);
+        if (acquire) acquire.isCounted ||= Boolean(call.id) && !wasSentTooLate(call);
         // A stream would occupy the gateway, and an acquire belongs in its metrics.
         if (call.id) this.#link.connection?.forget(call.id, method === "GET" || acquire !== undefined);
       };

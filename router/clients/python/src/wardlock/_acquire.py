@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Literal, cast, overload
 
-from ._call import FAILOVER_TIMEOUT, Call, segment
+from ._call import FAILOVER_TIMEOUT, STALL, Call, segment
 from ._clock import Duration, now, seconds
 from ._decorators import Decorator
 from ._errors import Error, Json, LockLost, NotAcquired, OutcomeUnknown, Unavailable, malformed
@@ -18,7 +18,7 @@ from ._guard import Guard, Names, Root, describe
 from ._holds import EXCLUSIVE, Use, Uses
 from ._job import job_path
 from ._operation import acquiring
-from ._pool import STALL, Claim, Pool
+from ._pool import Claim, Pool
 from ._reads import instance_path
 from ._registration import Registration
 from ._report import ClientEvent, log

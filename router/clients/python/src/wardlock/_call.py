@@ -21,6 +21,8 @@ SILENCE = 25.0
 """The patience between two answers of one call. A gateway pauses for at most 20 s."""
 CALL_OVERHEAD = 4096
 """The bytes that a gateway counts for a call beside its text. It allows 64 MiB on a socket."""
+STALL = 0.1
+"""The time after which a call that is not answered points to an outage."""
 MIN_TIMEOUT = 0.1
 """The shortest `timeout` that a gateway accepts."""
 LATE_START = 0.02
@@ -163,6 +165,10 @@ class Call:
             return b'{"id":%d,%b' % (id, self.encoded.fields)
         timeout = 0.9 * left if self.wait is None or not self.body else left - self.body["wait"]
         return b'{"id":%d,"timeout":%.3f,%b' % (id, max(timeout, MIN_TIMEOUT), self.encoded.fields)
+
+    def was_sent_too_late(self) -> bool:
+        """Return whether it is slow, but has been at its gateway so briefly that its caller seems merely impatient."""
+        return self.created + STALL <= now() < self.last_sent + STALL
 
     def is_too_late(self, delay: float) -> bool:
         """Whether overload has cost it so much of its time that sending it would probably be in vain."""

@@ -155,7 +155,7 @@ class Link:
             if call.timer:
                 call.timer.cancel()
             if self._in_flight.pop(call.id, None):
-                call.counted = True
+                call.counted = call.counted or not call.was_sent_too_late()
                 self._notify(b'{"id":%d,"abandon":true}' % call.id)
             if not call.paced:
                 self._open_bytes -= call.weight

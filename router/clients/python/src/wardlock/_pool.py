@@ -16,7 +16,7 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from operator import attrgetter
 
-from ._call import Call
+from ._call import STALL, Call
 from ._clock import now
 from ._errors import Closed, Error, Json, LockLost, NotAcquired, Unavailable
 from ._guard import Names, Root, describe
@@ -31,8 +31,6 @@ MAX_STARTS = 64
 
 So a burst queues in the process, where it cannot time out, and a process that is killed takes few jobs with it.
 """
-STALL = 0.1
-"""The time after which a call that is not answered points to an outage."""
 
 _number = attrgetter("number")
 

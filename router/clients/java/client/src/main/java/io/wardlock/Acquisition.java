@@ -22,8 +22,6 @@ final class Acquisition<G extends Guard> {
     static final Duration RESPONSE_TIMEOUT = Duration.ofMillis(900);
     /** The same for a request without a wait, which has 5 seconds in all. */
     private static final Duration TRY_TIMEOUT = Duration.ofMillis(4900);
-    /** A caller that cancels sooner has changed its mind, and has not suffered from a failure. */
-    private static final Duration MIN_FAILED_WAIT = Duration.ofMillis(100);
     /** No caller sees this error, so one instance saves the stack traces in an overload. */
     private static final WardlockException WITHDRAWN = WardlockException.of("cancelled", "the caller gave up", null);
 
@@ -204,7 +202,7 @@ final class Acquisition<G extends Guard> {
     }
 
     private void onCancelled() {
-        if (!ended && began.plus(MIN_FAILED_WAIT).hasPassed() && !waitsForRival()) {
+        if (!ended && began.plus(Call.MIN_FAILED_WAIT).hasPassed() && !waitsForRival()) {
             reportFailure();
         }
         end(false);

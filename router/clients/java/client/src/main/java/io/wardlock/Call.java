@@ -34,6 +34,8 @@ final class Call {
     static final Duration PATIENCE = GIVE_UP.plusSeconds(1);
     /** The same for a call that must find another gateway within {@link #GIVE_UP}. */
     static final Duration FAILOVER_TIMEOUT = GIVE_UP.dividedBy(2);
+    /** A caller that cancels sooner has changed its mind, and has not suffered from a failure. */
+    static final Duration MIN_FAILED_WAIT = Duration.ofMillis(100);
     /** The time for which a change with a key is sent again: half of the time for which the cluster knows the key. */
     private static final Duration RESEND_LIMIT = Duration.ofMinutes(5);
     /** The shortest time limit that the gateway accepts for an attempt. */
@@ -70,6 +72,7 @@ final class Call {
     CompletableFuture<?> after;
     /** What takes its answers if it has several, or null. */
     Receiver receiver;
+    private final Moment created = Moment.now();
     private Moment waitEnd;
 
     /** The id of the attempt in flight, or 0. */
@@ -173,7 +176,12 @@ final class Call {
 
     /** Returns whether a gateway counts it in its metrics if it ends now. */
     boolean isKnownToGateway() {
-        return id != 0 || hasFailedAtGateway;
+        return id != 0 && !wasSentTooLate() || hasFailedAtGateway;
+    }
+
+    /** Returns whether it is slow, but has been at its gateway so briefly that its caller seems merely impatient. */
+    private boolean wasSentTooLate() {
+        return created.plus(MIN_FAILED_WAIT).hasPassed() && !lastSent.plus(MIN_FAILED_WAIT).hasPassed();
     }
 
     /** Returns whether all its attempts were refused before they had an effect. */
