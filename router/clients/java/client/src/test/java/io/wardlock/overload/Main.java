@@ -22,9 +22,8 @@ public final class Main {
     /** A longer deadline may never be reached in a step of the warm-up. */
     private static final Duration SHORT_DEADLINE = Duration.ofMillis(100);
     private static final Duration IDLE_STEP = Duration.ofMillis(100);
-    private static final List<Integer> CALLERS = List.of(500, 1000);
-    /** A closed loop measures the rate that a client without deadlines gets. */
-    private static final Duration NO_DEADLINE = Duration.ofMinutes(1);
+    private static final List<Integer> CALLERS = List.of(250, 500, 1000);
+    private static final List<Limit> LIMITS = List.of(Limit.WAIT, Limit.INTERRUPT);
     private static final double RATE_GROWTH = 1.2;
     /** Two rates that differ by less count as the same. */
     private static final double TOLERANCE = 0.1;
@@ -64,7 +63,7 @@ public final class Main {
         System.out.println("|---|---|---|---|---|---|---|");
         findBestRate();
         double share = 1;
-        for (var limit : Limit.values()) {
+        for (var limit : LIMITS) {
             share = Math.min(share, overload(limit, times));
         }
         System.out.printf("%nat %d times the best rate, %.0f %% of it succeeds in time%n", times, 100 * share);
@@ -93,8 +92,8 @@ public final class Main {
 
     private void warmUp(int times) throws InterruptedException {
         for (int i = 0; i < WARM_UPS; i++) {
-            double rate = new Round(client, Limit.WAIT, NO_DEADLINE, WARM_UP_STEP).repeat(CALLERS.getFirst()).rate();
-            for (var limit : Limit.values()) {
+            double rate = new Round(client, Limit.NONE, deadline, WARM_UP_STEP).repeat(CALLERS.getFirst()).rate();
+            for (var limit : LIMITS) {
                 new Round(client, limit, i % 2 == 0 ? deadline : SHORT_DEADLINE, WARM_UP_STEP).offer(times * rate);
             }
             // The JIT ends sooner while it has the CPU to itself.
@@ -110,7 +109,7 @@ public final class Main {
         var length = duration.dividedBy(3);
         best = 0;
         for (int callers : CALLERS) {
-            var round = new Round(client, Limit.WAIT, NO_DEADLINE, length).repeat(callers);
+            var round = new Round(client, Limit.NONE, deadline, length).repeat(callers);
             report(callers + " callers", round);
             best = Math.max(best, round.rate());
         }

@@ -13,10 +13,11 @@ import java.util.concurrent.locks.LockSupport;
 
 /** One load on a client, and what becomes of its calls. Each call takes and releases a lock with a new name. */
 final class Round {
-    /** The ways in which a caller keeps its deadline. */
-    enum Limit { WAIT, INTERRUPT }
+    /** The ways in which a caller keeps its deadline. With none, the client refuses nothing. */
+    enum Limit { NONE, WAIT, INTERRUPT }
 
     private static final Duration MAX_DELAY = Duration.ofMillis(100);
+    private static final Duration LONG_WAIT = Duration.ofMinutes(1);
     private static final Duration TICK = Duration.ofMillis(1);
     private static final ScheduledThreadPoolExecutor TIMER =
             new ScheduledThreadPoolExecutor(1, Thread.ofPlatform().name("deadlines").daemon().factory());
@@ -107,8 +108,8 @@ final class Round {
     }
 
     private void lock(String name, long due) {
-        if (limit == Limit.WAIT) {
-            client.runWithLock(name, deadline, _ -> { });
+        if (limit != Limit.INTERRUPT) {
+            client.runWithLock(name, limit == Limit.WAIT ? deadline : LONG_WAIT, _ -> { });
             return;
         }
         var alarm = TIMER.schedule(Thread.currentThread()::interrupt, due - System.nanoTime(), TimeUnit.NANOSECONDS);
