@@ -204,6 +204,7 @@ final class Acquisition<G extends Guard> {
     private void onCancelled() {
         if (!ended && began.plus(Call.MIN_FAILED_WAIT).hasPassed() && !waitsForRival()) {
             reportFailure();
+            window.shedIfSlowFor(System.nanoTime() - began.nanos());
         }
         end(false);
     }

@@ -47,9 +47,7 @@ final class Intake {
     private static final int MAX_BACKLOG = 256;
     /** A call that is cancelled sooner has not suffered from the queue. */
     private static final long MIN_CANCEL_AGE_NANOS = Duration.ofMillis(20).toNanos();
-    /** A shorter wait counts as this long, so that a pause of the JVM refuses no call. */
-    private static final long MIN_WAIT_NANOS = Duration.ofMillis(200).toNanos();
-    /** The same in an overload. */
+    /** In an overload, a shorter wait counts as this long. */
     private static final long MIN_SHED_WAIT_NANOS = Duration.ofMillis(50).toNanos();
     /** The oldest call still gets one in so many places, so that a call without a deadline cannot starve. */
     private static final int PLACES_PER_OLDEST = 16;
@@ -131,7 +129,7 @@ final class Intake {
         if (!window.isMoving()) {
             return entry.limitNanos;
         }
-        long minWait = overload.isShedding() ? MIN_SHED_WAIT_NANOS : MIN_WAIT_NANOS;
+        long minWait = overload.isShedding() ? MIN_SHED_WAIT_NANOS : Overload.MIN_WAIT_NANOS;
         return Math.min(entry.limitNanos, Math.max(entry.waitNanos, minWait));
     }
 

@@ -10,6 +10,8 @@ import java.time.Duration;
  * newest call first and refuses those with little time, and its {@link Window} keeps the answers in time.
  */
 final class Overload {
+    /** A shorter wait counts as this long, so that a pause of the JVM refuses no call. */
+    static final long MIN_WAIT_NANOS = Duration.ofMillis(200).toNanos();
     private static final long SHED_NANOS = Duration.ofSeconds(1).toNanos();
     /** Callers that retry at once look like an overload, so only a pause of the refusals shows that it is over. */
     private static final long MAX_PROLONGED_NANOS = Duration.ofSeconds(3).toNanos();

@@ -52,6 +52,9 @@ final class Window {
     private final AtomicInteger reserved = new AtomicInteger();
     /** The size while the lane sheds load. */
     private double shedSize = SIZE;
+    /** The time of the last acquire without its wait for a lock, and the least such time, which is no sign of load. */
+    private long latencyNanos;
+    private long leastLatencyNanos = Long.MAX_VALUE;
     private volatile long movingUntil = System.nanoTime();
 
     Window(Outbox.Lane lane) {
@@ -111,10 +114,30 @@ final class Window {
     void onSucceeded(Call call, Answer answer) {
         long now = System.nanoTime();
         movingUntil = now + MAX_GAP_NANOS;
+        long lockWait = call.isAcquire ? Duration.ofMillis(Json.number(answer.body(), "waitedMs")).toNanos() : 0;
+        long latency = now - call.lastSent.nanos() - lockWait;
+        if (call.isAcquire) {
+            latencyNanos = latency;
+            leastLatencyNanos = Math.min(leastLatencyNanos, latency);
+            if (call.wait.isPositive()) {
+                shedIfSlowFor(Math.max(call.wait.toNanos(), Overload.MIN_WAIT_NANOS));
+            }
+        }
         if (overload.isShedding()) {
-            long lockWait = Duration.ofMillis(Json.number(answer.body(), "waitedMs")).toNanos();
-            boolean isLate = now - call.lastSent.nanos() - lockWait > overload.targetNanos();
+            boolean isLate = latency > overload.targetNanos();
             shedSize = Math.clamp(shedSize + (isLate ? -SHRINKAGE : GROWTH), MIN_SIZE, MAX_SIZE);
+        }
+    }
+
+    /**
+     * Begins to shed load if many calls in flight take half of their callers' time. A slow cluster gets there before
+     * the window is full, so the {@link Intake} would not notice.
+     */
+    void shedIfSlowFor(long callersNanos) {
+        boolean isSlow = latencyNanos > callersNanos / 2 && latencyNanos / 2 > leastLatencyNanos;
+        if (isSlow && active.size() > MIN_SIZE && !overload.isShedding()) {
+            overload.shed(callersNanos);
+            shedSize = Math.max(active.size() / 2, MIN_SIZE);
         }
     }
 

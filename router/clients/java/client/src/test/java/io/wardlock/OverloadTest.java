@@ -105,6 +105,23 @@ class OverloadTest {
     }
 
     @Test
+    void anAnswerThatTakesHalfOfItsWaitBeginsAnOverloadUnlessAllAnswersAreThatSlow() {
+        var answer = new Answer(1, 200, false, false, 0, Json.object(), List.of());
+        inFlight.isAcquire = true;
+        inFlight.wait = Duration.ofSeconds(30);
+        inFlight.lastSent = Moment.in(Duration.ofSeconds(-20));
+        window.onSucceeded(inFlight, answer);
+        assertFalse(window.overload.isShedding());
+
+        inFlight.lastSent = Moment.now();
+        window.onSucceeded(inFlight, answer);
+        assertFalse(window.overload.isShedding());
+        inFlight.lastSent = Moment.in(Duration.ofSeconds(-20));
+        window.onSucceeded(inFlight, answer);
+        assertTrue(window.overload.isShedding());
+    }
+
+    @Test
     void inAnOverloadPromptAnswersWidenTheWindowAndLateOnesNarrowIt() {
         var answer = new Answer(1, 200, false, false, 0, Json.object(), List.of());
         window.deactivate(inFlight);
