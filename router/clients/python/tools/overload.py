@@ -38,24 +38,27 @@ class Round:
         self._prefix, self._numbers = f"overload/{uuid.uuid4().hex[:8]}/", itertools.count()
         self.in_time = self.refused = self.failed = self.late = 0
 
-    async def repeat(self, concurrency: int, seconds: float) -> float:
-        """Return the rate of callers that each start a call when their previous one has ended."""
+    async def repeat(self, concurrency: int, seconds: float, in_time: float) -> float:
+        """Return the rate of the calls that take at most `in_time`, among callers that never pause."""
 
         async def in_task() -> None:
             while (now := time.monotonic()) < start + seconds:
                 await self._call_in_task(now + self._deadline)
+                durations.append(time.monotonic() - now)
 
         def in_thread() -> None:
             while (now := time.monotonic()) < start + seconds:
                 self._call_in_thread(now + self._deadline)
+                durations.append(time.monotonic() - now)
 
+        durations: list[float] = []
         start = time.monotonic()
         if self._callers == "threads":
             with ThreadPoolExecutor(concurrency) as pool:
                 await asyncio.gather(*(asyncio.wrap_future(pool.submit(in_thread)) for _ in range(concurrency)))
         else:
             await asyncio.gather(*(in_task() for _ in range(concurrency)))
-        return self.in_time / (time.monotonic() - start)
+        return (self.in_time - sum(each > in_time for each in durations)) / (time.monotonic() - start)
 
     async def offer(self, rate: float, seconds: float) -> None:
         """Start calls at a steady rate. Each deadline counts from the time at which its call was due to start."""
@@ -136,16 +139,21 @@ def arrivals(rate: float, seconds: float) -> Iterator[float]:
 
 async def measure(callers: str, deadline: float, duration: float, load: float) -> bool:
     """Print the figures, and return whether they meet the targets."""
+
+    async def rate_of(concurrency: int, seconds: float) -> float:
+        # The client sees no short deadline, so it refuses nothing.
+        return await Round(client, callers, 60).repeat(concurrency, seconds, in_time=deadline)
+
     async with wardlock.Client() as client:
-        rates = {each: await Round(client, callers, 60).repeat(each, duration / 12) for each in CONCURRENCIES}
+        rates = {each: await rate_of(each, duration / 6) for each in CONCURRENCIES}
         concurrency = max(rates, key=rates.__getitem__)
-        before = await Round(client, callers, 60).repeat(concurrency, duration / 4)
+        before = await rate_of(concurrency, duration / 4)
         overload = Round(client, callers, deadline)
         await overload.offer(load * before, duration)
         await asyncio.sleep(1)
         rate, held = overload.in_time / duration, overload.count_held()
         # The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
-        best = (before + await Round(client, callers, 60).repeat(concurrency, duration / 4)) / 2
+        best = (before + await rate_of(concurrency, duration / 4)) / 2
     figures = {
         "best/s": best,
         "offered/s": load * before,
