@@ -21,8 +21,8 @@ use wardlock_client::{Client, Kind, raw::protocol::Query};
 const DURATION: Duration = Duration::from_secs(6);
 const MAX_DELAY: Duration = Duration::from_millis(100);
 const MIN_SHARE: f64 = 0.8;
-/// The callers that reach the best rate.
-const CALLERS: usize = 1_024;
+/// The numbers of callers among which one reaches the best rate.
+const CALLERS: [usize; 4] = [128, 256, 512, 1_024];
 
 /// One kind of load, with its counts.
 struct Round {
@@ -50,19 +50,26 @@ async fn main() -> Result<()> {
     let client = Client::at(&env::var("WARDLOCK_SERVER").context("WARDLOCK_SERVER")?, None).await?;
 
     println!("| load | in time/s | failed | over 100 ms late | held afterwards |\n|---|---|---|---|---|");
-    let title = format!("{CALLERS} callers");
-    let best_rate = async || measure(&client, deadline, &title, async |round| round.call_in_loops()).await;
-    let before = best_rate().await?.rate;
+    let before = best_rate(&client, deadline).await?;
     ensure!(before > 0.0, "no call succeeds in time");
     let offered = load * before;
     let last =
         measure(&client, deadline, &format!("{offered:.0} calls/s"), async |round| round.offer(offered).await).await?;
     // The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
-    let best = before.midpoint(best_rate().await?.rate);
+    let best = before.midpoint(best_rate(&client, deadline).await?);
     println!("\nat {load} times the best rate, {:.0} % of it succeeds in time", 100.0 * last.rate / best);
     let withstands = last.rate >= MIN_SHARE * best && last.late == 0 && last.held == 0;
     ensure!(withstands, "the client does not withstand the overload");
     Ok(())
+}
+
+async fn best_rate(client: &Client, deadline: Duration) -> Result<f64> {
+    let mut best = 0.0_f64;
+    for callers in CALLERS {
+        let title = format!("{callers} callers");
+        best = best.max(measure(client, deadline, &title, async |round| round.call_in_loops(callers)).await?.rate);
+    }
+    Ok(best)
 }
 
 /// Runs a round, and prints its result.
@@ -91,9 +98,9 @@ async fn measure(
 
 impl Round {
     /// Starts callers that make one call after the other.
-    fn call_in_loops(self: &Arc<Self>) {
+    fn call_in_loops(self: &Arc<Self>, callers: usize) {
         let end = Instant::now() + DURATION / 2;
-        for round in std::iter::repeat_n(Arc::clone(self), CALLERS) {
+        for round in std::iter::repeat_n(Arc::clone(self), callers) {
             self.calls.spawn(async move {
                 while Instant::now() < end {
                     if !round.call(Instant::now()).await {

@@ -6,8 +6,9 @@ import java.time.Duration;
  * Knows whether one {@link Outbox.Lane} has more calls than it can get answered in time. It is thread-safe.
  *
  * <p>In an overload, a plain queue serves each call just as its time runs out. So for a second after a call has waited
- * too long, or its caller has given up in the queue, the lane <em>sheds</em> load. Its {@link Intake} then serves the
- * newest call first and refuses those with little time, and its {@link Window} keeps the answers in time.
+ * too long for its place or its answer, or its caller has given up in the queue, the lane <em>sheds</em> load. Its
+ * {@link Intake} then serves the newest call first and refuses those with little time, and its {@link Window} keeps the
+ * answers in time.
  */
 final class Overload {
     /** A shorter wait counts as this long, so that a pause of the JVM refuses no call. */
