@@ -5,12 +5,17 @@ import (
 	"time"
 )
 
-// drainTimeout is the time for which a spare socket waits for the gateway to close the old one.
+// drainTimeout is the time for which a spare socket waits for the end of the old one.
 const drainTimeout = 10 * time.Second
 
 // move replaces a working socket, but only if a ready gateway accepts a new one (rule 4). The failure is the socket's
 // latest one, or nil if its gateway has asked for the move.
 func (l *link) move(line *line, old *socket, failure error) {
+	// Right after a refusal the call is not in flight, so its outcome stays known.
+	if failure != nil && line.hasSpare() {
+		old.drop(failure)
+		return
+	}
 	if !old.isMoving.CompareAndSwap(false, true) {
 		return
 	}
@@ -27,9 +32,7 @@ func (l *link) move(line *line, old *socket, failure error) {
 			return
 		}
 		if spare.isReady() && line.replaceSpare(nil, spare) {
-			if failure != nil {
-				old.drop(failure)
-			} else {
+			if failure == nil {
 				old.notify(`{"drain":true}`)
 			}
 			if !sleep(old.ctx, drainTimeout) {
@@ -54,6 +57,12 @@ func (s *socket) isReady() bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+func (line *line) hasSpare() bool {
+	line.mu.Lock()
+	defer line.mu.Unlock()
+	return line.spare != nil && line.spare.ctx.Err() == nil
 }
 
 // replaceSpare makes next the line's spare socket, if that is still old.

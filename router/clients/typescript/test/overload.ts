@@ -1,9 +1,9 @@
 // Measures how one client keeps its deadlines when it is offered more locks than it or its cluster can serve.
 //
 // Each call takes and releases a lock with a new name, under `AbortSignal.timeout`. With --wait it also has a `wait`.
-// The best rate is the highest one at which calls have succeeded in time, under any load. The program offers a multiple
-// of it, and starts again if that sets a new record. It fails unless 80 % of the best rate still succeeds in time, no
-// call returns more than 100 ms late, and no lock is held a second later.
+// The best rate is that of callers that never pause, at their best number. The program offers a multiple of it, whatever
+// becomes of the earlier calls. It fails unless 80 % of the best rate still succeeds in time, no call returns more than
+// 100 ms late, and no lock is held a second later.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -13,11 +13,8 @@ import { hasCode, Wardlock } from "wardlock";
 
 const MAX_DELAY = 100;
 const MIN_SHARE = 0.8;
-/** These make the first estimate. They move in waves, so a steady load a little above it often achieves more. */
-const CALLERS = 256;
-const PROBING_LOAD = 1.3;
-/** This tells a new record from noise. */
-const MIN_GAIN = 1.05;
+/** The best rate is reached with one of these numbers of callers. */
+const CALLER_COUNTS = [128, 256, 512, 1024];
 
 const { values } = parseArgs({
   options: {
@@ -48,14 +45,13 @@ class Round {
   rate = 0;
   held = 0;
 
-  /** Runs callers that make one call after the other. */
-  async loop(length: number): Promise<void> {
+  /** Runs callers that make one call after the other. The client sees no deadline, so it refuses nothing. */
+  async loop(callers: number, length: number): Promise<void> {
     const end = performance.now() + length;
     const caller = async () => {
-      // A caller that is refused at once would spin without the pause.
-      while (performance.now() < end) if (!(await this.#call())) await sleep(deadline);
+      while (performance.now() < end) await this.#call({});
     };
-    await Promise.all(Array.from({ length: CALLERS }, caller));
+    await Promise.all(Array.from({ length: callers }, caller));
   }
 
   /** Starts calls at a steady rate, whatever becomes of the earlier ones. */
@@ -63,22 +59,20 @@ class Round {
     const start = performance.now();
     for (let elapsed = 0; elapsed < length; await sleep(1)) {
       elapsed = Math.min(performance.now() - start, length);
-      while (this.started < (rate * elapsed) / 1000) void this.#call();
+      while (this.started < (rate * elapsed) / 1000) void this.#call({ signal: AbortSignal.timeout(deadline), wait });
     }
     while (this.inTime + this.refused + this.failed < this.started) await sleep(1);
   }
 
-  /** Returns whether the cluster has granted the lock. */
-  async #call(): Promise<boolean> {
+  /** Takes and releases a lock, and counts the result. */
+  async #call(options: { signal?: AbortSignal; wait?: number | undefined }): Promise<void> {
     const due = performance.now() + deadline;
-    const options = { signal: AbortSignal.timeout(deadline), wait };
     const error = await client.locks.request(this.prefix + this.started++, options, () => {}).catch((error) => error);
     const delay = performance.now() - due;
     if (!error && delay <= 0) this.inTime++;
     else if (hasCode(error, "unavailable") && delay < 0) this.refused++;
     else this.failed++;
     if (delay > MAX_DELAY) this.late++;
-    return !error;
   }
 }
 
@@ -97,22 +91,22 @@ async function measure(title: string, run: (round: Round) => Promise<void>): Pro
   return round;
 }
 
-/** Offers a multiple of the best rate, until that stops growing. */
-async function exceed(best: number, multiple: number, length: number): Promise<{ last: Round; best: number }> {
-  const offered = multiple * best;
-  const last = await measure(`${Math.round(offered)} calls/s`, (round) => round.offer(offered, length));
-  return last.rate < MIN_GAIN * best ? { last, best: Math.max(best, last.rate) } : exceed(last.rate, multiple, length);
+async function rateOf(callers: number): Promise<number> {
+  return (await measure(`${callers} callers`, (round) => round.loop(callers, duration / 2))).rate;
 }
 
 console.log(`\
 | load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |
 |---|---|---|---|---|---|---|---|`);
-const first = await measure(`${CALLERS} callers`, (round) => round.loop(duration / 4));
-assert(first.rate > 0, "no call succeeds in time");
-const probed = await exceed(first.rate, PROBING_LOAD, duration / 4);
-const { last, best: record } = await exceed(probed.best, load, duration);
-// The speed of a shared machine drifts by a third within seconds, so the best rate must still be there afterwards.
-const again = await measure("near the best rate", (round) => round.offer(PROBING_LOAD * record, duration / 4));
-const best = Math.min(record, Math.max(again.rate, last.rate));
+let before = { callers: 0, rate: 0 };
+for (const callers of CALLER_COUNTS) {
+  const rate = await rateOf(callers);
+  if (rate > before.rate) before = { callers, rate };
+}
+assert(before.rate > 0, "no call succeeds in time");
+const offered = load * before.rate;
+const last = await measure(`${Math.round(offered)} calls/s`, (round) => round.offer(offered, duration));
+// The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
+const best = Math.max((before.rate + (await rateOf(before.callers))) / 2, last.rate);
 console.log(`\nat ${load} times the best rate, ${Math.round((100 * last.rate) / best)} % of it succeeds in time`);
 assert(last.rate >= MIN_SHARE * best && last.late + last.held === 0, "the client does not withstand the overload");

@@ -4,9 +4,9 @@
 //
 //	overload [-deadline 250ms] [-duration 6s] [-load 2] [URL...]
 //
-// Each call takes and releases a lock with a new name. The best rate is the highest one at which calls have succeeded in
-// time, under any load. The program offers a multiple of it, and starts again if that sets a new record. It fails unless
-// 80 % of the best rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
+// Each call takes and releases a lock with a new name. The best rate is that of callers that never pause, at their best
+// number. The program offers a multiple of it, whatever becomes of the earlier calls. It fails unless 80 % of the best
+// rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
 package main
 
 import (
@@ -18,6 +18,7 @@ import (
 	"log"
 	"net/http"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -30,16 +31,14 @@ import (
 const (
 	maxDelay = 100 * time.Millisecond
 	minShare = 0.8
-	// callers make the first estimate. They move in waves, so a steady load a little above it often achieves more.
-	callers     = 256
-	probingLoad = 1.3
-	// minGain tells a new record from noise.
-	minGain = 1.05
 )
+
+// The best rate is reached with one of these numbers of callers.
+var callerCounts = []int{128, 256, 512, 1024}
 
 var (
 	deadline = flag.Duration("deadline", 250*time.Millisecond, "the deadline of each call")
-	duration = flag.Duration("duration", 6*time.Second, "the length of the overload; each other round runs for a quarter of it")
+	duration = flag.Duration("duration", 6*time.Second, "the length of the overload; each other round runs for half of it")
 	load     = flag.Float64("load", 2, "the offered rate, as a multiple of the best one")
 )
 
@@ -66,31 +65,25 @@ func main() {
 	}
 	fmt.Println("| load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |")
 	fmt.Println("|---|---|---|---|---|---|---|---|")
-	best := measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(*duration / 4) }).rate
-	if best == 0 {
+	loop := func(callers int) float64 {
+		return measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(callers, *duration/2) }).rate
+	}
+	var rates []float64
+	for _, callers := range callerCounts {
+		rates = append(rates, loop(callers))
+	}
+	before := slices.Max(rates)
+	if before == 0 {
 		log.Fatal("no call succeeds in time")
 	}
-	_, best = exceed(client, best, probingLoad, *duration/4)
-	last, best := exceed(client, best, *load, *duration)
-	// The speed of a shared machine drifts by a third within seconds, so the best rate must still be there afterwards.
-	again := measure(client, "near the best rate", func(r *round) { r.offer(probingLoad*best, *duration/4) })
-	best = min(best, max(again.rate, last.rate))
+	offered := *load * before
+	last := measure(client, fmt.Sprintf("%.0f calls/s", offered), func(r *round) { r.offer(offered, *duration) })
+	// The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
+	best := max((before+loop(callerCounts[slices.Index(rates, before)]))/2, last.rate)
 	client.Close()
 	fmt.Printf("\nat %v times the best rate, %.0f %% of it succeeds in time\n", *load, 100*last.rate/best)
 	if last.rate < minShare*best || last.late.Load() > 0 || last.held > 0 {
 		log.Fatal("the client does not withstand the overload")
-	}
-}
-
-// exceed offers a multiple of the best rate, until that stops growing. It returns the last round and the best rate.
-func exceed(client *wardlock.Client, best, multiple float64, length time.Duration) (*round, float64) {
-	for {
-		offered := multiple * best
-		r := measure(client, fmt.Sprintf("%.0f calls/s", offered), func(r *round) { r.offer(offered, length) })
-		if r.rate < minGain*best {
-			return r, max(best, r.rate)
-		}
-		best = r.rate
 	}
 }
 
@@ -116,15 +109,13 @@ func measure(client *wardlock.Client, title string, start func(*round)) *round {
 	return r
 }
 
-// loop starts callers that make one call after the other.
-func (r *round) loop(length time.Duration) {
+// loop starts callers that make one call after the other. The client sees no deadline, so it refuses nothing.
+func (r *round) loop(callers int, length time.Duration) {
 	end := time.Now().Add(length)
 	for range callers {
 		r.calls.Go(func() {
 			for now := time.Now(); now.Before(end); now = time.Now() {
-				if !r.call(now) {
-					time.Sleep(*deadline) // a caller that is refused at once would otherwise spin
-				}
+				r.call(context.Background(), now.Add(*deadline))
 			}
 		})
 	}
@@ -138,7 +129,12 @@ func (r *round) offer(rate float64, length time.Duration) {
 		if time.Now().Before(arrival) {
 			time.Sleep(max(time.Until(arrival), time.Millisecond))
 		}
-		r.calls.Go(func() { r.call(arrival) })
+		r.calls.Go(func() {
+			due := arrival.Add(*deadline)
+			ctx, cancel := context.WithDeadline(context.Background(), due)
+			defer cancel()
+			r.call(ctx, due)
+		})
 	}
 }
 
@@ -150,11 +146,8 @@ func cpuTime() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// call reports whether the cluster has granted the lock.
-func (r *round) call(arrival time.Time) bool {
-	due := arrival.Add(*deadline)
-	ctx, cancel := context.WithDeadline(context.Background(), due)
-	defer cancel()
+// call takes and releases a lock, and counts the result.
+func (r *round) call(ctx context.Context, due time.Time) {
 	name := r.prefix + strconv.FormatInt(r.started.Add(1), 10)
 	err := r.client.Do(ctx, name, func(context.Context, *wardlock.Lock) error { return nil })
 	delay := time.Since(due)
@@ -169,5 +162,4 @@ func (r *round) call(arrival time.Time) bool {
 	if delay > maxDelay {
 		r.late.Add(1)
 	}
-	return err == nil
 }

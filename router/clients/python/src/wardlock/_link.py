@@ -89,7 +89,7 @@ class Link:
         self._plain_gate = Gate(runner, self._plain_calls, MAX_PLAIN_CALLS)
         self._acquire_gate = Gate(runner, self.acquires, MAX_ACQUIRES, self._report_dropped)
         self._overflow: Link | None = None
-        self._last_served = self._budget_full_at = -math.inf
+        self._last_served = self._budget_full_at = self._leave_at = -math.inf
         self._refusals = self._unreported = 0
         self._will_report = False
 
@@ -312,6 +312,7 @@ class Link:
         self._socket, self._dialer.errors = socket, []
         address, opened, planned = socket.address, now(), False
         self._plain_calls.connected_at = self.acquires.connected_at = opened
+        self._leave_at = opened + GIVE_UP
         self.runner.emit(ClientEvent("connected", address=address))
         socket.on_message, socket.next_message = partial(self._read, address), self._next_message
         socket.write_soon()
@@ -339,11 +340,21 @@ class Link:
             self._dialer.order.record_failure(address, socket.host)
         return planned
 
-    async def _move(self) -> None:
-        """Open a second connection, and then let the gateway close the first. If that fails, nothing changes."""
+    def _leave(self, socket: Connection) -> None:
+        """Leave a gateway that has just refused a call, if a spare is ready. Otherwise look for one."""
+        if self._spare and not self._spare.transport.is_closing():
+            self._disconnect()  # That call is not in flight now, so its outcome stays known.
+        elif not self._moving and now() >= self._leave_at:
+            self._leave_at = now() + GIVE_UP  # The trouble may be the whole cluster's.
+            self._dialer.order.record_failure(socket.address, socket.host)
+            self._moving = self.runner.spawn(self._move(drains=False))
+
+    async def _move(self, *, drains: bool) -> None:
+        """Open a second connection, which takes over when the first ends. If that fails, nothing changes."""
         if spare := await self._dialer.open_spare():
             self._spare = spare
-            self._notify(b'{"id":%d,"drain":true}' % next(self._ids))
+            if drains:
+                self._notify(b'{"id":%d,"drain":true}' % next(self._ids))
             await asyncio.sleep(SPARE_TIMEOUT)
             self._drop_spare()
         self._moving = None
@@ -364,7 +375,7 @@ class Link:
                     except Exception as error:
                         call.fail(malformed(call, error))
                 elif answer.get("move") and not self._moving:
-                    self._moving = self.runner.spawn(self._move())
+                    self._moving = self.runner.spawn(self._move(drains=True))
         except Exception as error:
             self.runner.log(logging.ERROR, "%s has sent a malformed message", address, error=error)
             self._disconnect()
@@ -437,6 +448,8 @@ class Link:
             retry = call.persistent or (not is_too_late and self._take_retry(now()))
         else:
             retry = status in (503, 504)
+            if status == 503 and self._socket:
+                self._leave(self._socket)
         if retry:
             call.error = error
             self.runner.loop.call_later(pause, self._enqueue, call)

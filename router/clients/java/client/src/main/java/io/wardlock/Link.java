@@ -24,6 +24,8 @@ final class Link implements Connection.Listener {
     private Moment connectedAt;
     /** The earliest time to look for a better gateway. */
     private Moment leaveAt;
+    /** The refusal for which the connection ends once the rest of its message is read, or null. */
+    private String reasonToLeave;
     /** Whether a call was served on the present connection. */
     private boolean hasServed;
     /** The number of sockets in a row that a gateway has closed on purpose before they were of any use. */
@@ -81,19 +83,24 @@ final class Link implements Connection.Listener {
         }
     }
 
-    /** Looks for a gateway that can serve. The trouble may be the whole cluster's, so it does that rarely. */
+    /**
+     * Leaves a gateway that has just refused a call, if a spare is ready. That call is not in flight now, so its
+     * outcome stays known. Otherwise it looks for a spare, but rarely, because the trouble may be the whole cluster's.
+     */
     void leave(String reason) {
+        if (hasSpare() && spare.isReady()) {
+            reasonToLeave = reason;
+        }
         if (dialer.size() == 1 || hasSpare() || !leaveAt.hasPassed()) {
             return;
         }
         leaveAt = Moment.in(Call.GIVE_UP);
-        var failing = connection;
-        dialer.onFailure(failing);
+        dialer.onFailure(connection);
         var address = dialer.nextAddress();
         // The next search begins with another gateway, unless a call is served first.
         dialer.onFailure(address);
         hasServed = false;
-        openSpare(address, () -> onBroken(failing, reason));
+        openSpare(address, () -> { });
     }
 
     void close() {
@@ -114,6 +121,9 @@ final class Link implements Connection.Listener {
     public void onMessage(Connection from, List<Answer> answers) {
         if (from == connection) {
             answers.forEach(answer -> loop.run(() -> onAnswer(from, answer)));
+            if (reasonToLeave != null) {
+                onBroken(from, reasonToLeave);
+            }
             transport.afterAnswers();
         } else if (hasSpare()) {
             spare.onMessage(from, answers);
@@ -144,6 +154,7 @@ final class Link implements Connection.Listener {
         }
         broken.abort();
         connection = null;
+        reasonToLeave = null;
         transport.onDisconnected(error, planned);
         var successor = hasSpare() ? spare.take() : null;
         if (successor != null) {

@@ -39,6 +39,10 @@ final class Spare {
         });
     }
 
+    boolean isReady() {
+        return isReady;
+    }
+
     /** Returns whether it is taken or discarded. */
     boolean isOver() {
         return isOver;

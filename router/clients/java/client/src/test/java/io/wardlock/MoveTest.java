@@ -7,8 +7,10 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonObject;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
@@ -53,6 +55,33 @@ class MoveTest {
         assertTrue(gateway.isSameSocket(next, first));
         await(() -> !events.isEmpty());
         assertEquals(List.of("Connected"), events);
+    }
+
+    @Test
+    void aGatewayThatRefusesIsLeftOnlyWhileTheCallIsNotInFlight() throws IOException, InterruptedException {
+        var address = gateway.server.url("http");
+        try (var leaving = Wardlock.builder().addresses(address, address + "/second").build()) {
+            leaving.read("/config/a");
+            var old = gateway.take();
+            Thread.sleep(Call.GIVE_UP);
+            gateway.end(old, 200);
+            var read = leaving.read("/config/b");
+            gateway.end(gateway.take(), 503, "code", "unavailable");
+            var calls = List.of(gateway.take(), gateway.take());
+            int probe = gateway.isSameSocket(calls.getFirst(), old) ? 1 : 0;
+            gateway.end(calls.get(probe), 200);
+            Thread.sleep(Duration.ofMillis(200));
+            gateway.end(calls.get(1 - probe), 200, "version", 7);
+            assertEquals(7, Json.number(read.orTimeout(5, TimeUnit.SECONDS).join(), "version"));
+
+            leaving.read("/config/c");
+            var call = gateway.take();
+            while (gateway.isSameSocket(call, old)) {
+                gateway.end(call, 503, "code", "unavailable");
+                call = gateway.take();
+            }
+            assertTrue(gateway.isSameSocket(call, calls.get(probe)));
+        }
     }
 
     /** Returns the call with which the client tests its spare. */
