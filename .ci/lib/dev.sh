@@ -15,6 +15,7 @@ start_dev() {
 
 # start_slow_dev BINARY starts three nodes that share an emulated disk of DISK_RATE bytes a second, where 0 is unlimited.
 # That disk limits their rate, and unlike a shared CPU it keeps its speed. They leave the first CPU to the client.
+# Only their logs are on it, because a snapshot would stall every kind of load for longer than a short deadline.
 start_slow_dev() {
     local root
     root=$(dirname "${BASH_SOURCE[0]}")/../..
@@ -24,7 +25,7 @@ start_slow_dev() {
     mkdir -p "$root/target"
     cc -O -o "$root/target/slow_disk" "$root/loadtest/src/cluster/slow_disk.c"
     local dev_launcher=(taskset --cpu-list "1-$(($(nproc) - 1))" "$root/target/slow_disk" 1000 "$DISK_RATE")
-    start_dev "$1" --nodes 3
+    SLOW_DISK_THREADS=wardlock-log start_dev "$1" --nodes 3
 }
 
 # stop_dev stops the cluster, if one was started. It fails unless the cluster was still running and stops cleanly.

@@ -2,6 +2,8 @@
 //
 // Each fsync does nothing, and takes a fixed time after the disk has had the time for all that the calling thread has
 // written. A rate of 0 is unlimited. The program keeps this process id, and a child answers its calls.
+//
+// With SLOW_DISK_THREADS=NAME, only the bytes of the threads with that name take time.
 #define _GNU_SOURCE
 #include <linux/filter.h>
 #include <linux/seccomp.h>
@@ -10,6 +12,7 @@
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
@@ -38,6 +41,17 @@ static long unsynced(unsigned thread) {
     return written >= before ? written - before : written;
 }
 
+static int is_slowed(unsigned thread) {
+    const char *wanted = getenv("SLOW_DISK_THREADS");
+    if (!wanted) return 1;
+    char path[64], name[16] = "";
+    snprintf(path, sizeof path, "/proc/%u/comm", thread);
+    FILE *file = fopen(path, "r");
+    if (!file || fscanf(file, "%15s", name) != 1) perror(path);
+    if (file) fclose(file);
+    return strcmp(name, wanted) == 0;
+}
+
 static void answer(int calls, double latency, double rate) {
     struct { __u64 id; double due; } queue[SLOTS];
     double idle_at = 0;
@@ -50,7 +64,7 @@ static void answer(int calls, double latency, double rate) {
             ioctl(calls, SECCOMP_IOCTL_NOTIF_SEND, &(struct seccomp_notif_resp){.id = queue[first++ % SLOTS].id});
         } else if (ppoll(&ready, 1, &timeout, NULL) > 0 && ioctl(calls, SECCOMP_IOCTL_NOTIF_RECV, &call) == 0) {
             if (idle_at < now()) idle_at = now();
-            if (rate > 0) idle_at += unsynced(call.pid) / rate;
+            if (rate > 0 && is_slowed(call.pid)) idle_at += unsynced(call.pid) / rate;
             queue[next % SLOTS].id = call.id;
             queue[next++ % SLOTS].due = idle_at + latency;
         }

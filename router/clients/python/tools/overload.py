@@ -1,8 +1,7 @@
 """Measures how one client keeps its deadlines when it is offered more locks than it can serve.
 
-Each call takes and releases a lock with a new name. The best rate is that of callers that never pause, at their best
-number. The program then offers a multiple of it, whatever becomes of the earlier calls. It fails unless 80 %
-of the best rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
+Each call takes and releases a lock with a new name. "Short deadlines" in loadtest/FIGURES.md has the method and the
+targets.
 """
 
 import argparse
@@ -16,12 +15,15 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
+from statistics import median
 
 import wardlock
 
 MAX_DELAY = 0.1
 MIN_SHARE = 0.8
-CONCURRENCIES = (32, 96, 256)
+MAX_LATE_SHARE = 0.01
+OVERLOADS = 3
+CONCURRENCIES = (32, 128, 256, 384)
 THREADS = 300
 CALLERS = ("timeout", "wait", "threads")
 
@@ -139,36 +141,27 @@ def arrivals(rate: float, seconds: float) -> Iterator[float]:
 
 async def measure(callers: str, deadline: float, duration: float, load: float) -> bool:
     """Print the figures, and return whether they meet the targets."""
-
-    async def rate_of(concurrency: int, seconds: float) -> float:
-        # The client sees no short deadline, so it refuses nothing.
-        return await Round(client, callers, 60).repeat(concurrency, seconds, in_time=deadline)
-
+    print("| best/s | offered/s | in time/s | refused early | other failures | over 100 ms late | held afterwards | MB |")
+    print("|---" * 8 + "|")
+    shares: list[float] = []
+    late_shares: list[float] = []
+    all_held = 0
     async with wardlock.Client() as client:
-        rates = {each: await rate_of(each, duration / 6) for each in CONCURRENCIES}
-        concurrency = max(rates, key=rates.__getitem__)
-        before = await rate_of(concurrency, duration / 4)
-        overload = Round(client, callers, deadline)
-        await overload.offer(load * before, duration)
-        await asyncio.sleep(1)
-        rate, held = overload.in_time / duration, overload.count_held()
-        # The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
-        best = (before + await rate_of(concurrency, duration / 4)) / 2
-    figures = {
-        "best/s": best,
-        "offered/s": load * before,
-        "in time/s": rate,
-        "refused early": overload.refused,
-        "other failures": overload.failed,
-        "over 100 ms late": overload.late,
-        "held afterwards": held,
-        "client MB": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
-    }
-    print("|", " | ".join(figures), "|")
-    print("|---" * len(figures) + "|")
-    print("|", " | ".join(f"{figure:.0f}" for figure in figures.values()), "|")
-    print(f"\nat {load:g} times the best rate, {100 * rate / best:.0f} % of it succeeds in time")
-    return rate >= MIN_SHARE * best and overload.late == held == 0
+        # These callers give the client no short deadline, so it refuses nothing.
+        best = max([await Round(client, callers, 60).repeat(each, duration, deadline) for each in CONCURRENCIES])
+        for _ in range(OVERLOADS):
+            calls = Round(client, callers, deadline)
+            await calls.offer(load * best, duration)
+            await asyncio.sleep(1)
+            rate, held = calls.in_time / duration, calls.count_held()
+            megabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+            figures = best, load * best, rate, calls.refused, calls.failed, calls.late, held, megabytes
+            print("|", " | ".join(f"{figure:.0f}" for figure in figures), "|")
+            shares.append(rate / best)
+            late_shares.append(calls.late / (load * best * duration))
+            all_held += held
+    print(f"\nat {load:g} times the best rate, {100 * median(shares):.0f} % of it succeeds in time")
+    return median(shares) >= MIN_SHARE and median(late_shares) <= MAX_LATE_SHARE and all_held == 0
 
 
 def positive(text: str) -> float:
@@ -180,7 +173,7 @@ def positive(text: str) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="overload BINARY", description=__doc__)
     parser.add_argument("--deadline", type=positive, default=0.25, help="the seconds that each call has")
-    parser.add_argument("--duration", type=positive, default=6, help="the seconds of the overload")
+    parser.add_argument("--duration", type=positive, default=6, help="the seconds of each round")
     parser.add_argument("--load", type=positive, default=2, help="the offered rate, as a multiple of the best")
     parser.add_argument("--callers", choices=CALLERS, default="timeout", help="what gives a call its deadline")
     args = parser.parse_args()

@@ -3,6 +3,7 @@
 mod error;
 mod inspect;
 pub(crate) mod own;
+mod peak_rate;
 pub(crate) mod unsent;
 pub(crate) mod window;
 

@@ -7,7 +7,7 @@ use wardlock_link::{Backoff, log_queue};
 
 use crate::{
     Election, Error, Guard, Leadership, Lock, LockError, SessionState,
-    lock::{Owner, own::as_owner},
+    lock::{Owner, own::as_owner, window::Sequel},
 };
 
 /// The wait of one campaign of [`Election::lead`]: the longest that the cluster takes.
@@ -31,7 +31,12 @@ impl Lock<'_> {
     /// # }
     /// ```
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Guard) -> T) -> Result<T, LockError> {
-        run(self.acquire().await?, work).await
+        let (client, began) = (self.owner.client(), Instant::now());
+        let guard = self.acquire().await?;
+        let sequel = Sequel::new(client.router(), began);
+        let result = run(guard, work).await;
+        sequel.end();
+        result
     }
 }
 

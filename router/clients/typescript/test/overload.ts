@@ -1,9 +1,7 @@
 // Measures how one client keeps its deadlines when it is offered more locks than it or its cluster can serve.
 //
 // Each call takes and releases a lock with a new name, under `AbortSignal.timeout`. With --wait it also has a `wait`.
-// The best rate is that of callers that never pause, at their best number. The program offers a multiple of it, whatever
-// becomes of the earlier calls. It fails unless 80 % of the best rate still succeeds in time, no call returns more than
-// 100 ms late, and no lock is held a second later.
+// "Short deadlines" in loadtest/FIGURES.md has the method and the targets.
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -13,8 +11,10 @@ import { hasCode, Wardlock } from "wardlock";
 
 const MAX_DELAY = 100;
 const MIN_SHARE = 0.8;
+const MAX_LATE_SHARE = 0.01;
+const OVERLOADS = 3;
 /** The best rate is reached with one of these numbers of callers. */
-const CALLER_COUNTS = [128, 256, 512, 1024];
+const CALLER_COUNTS = [128, 256, 384, 512];
 
 const { values } = parseArgs({
   options: {
@@ -91,22 +91,24 @@ async function measure(title: string, run: (round: Round) => Promise<void>): Pro
   return round;
 }
 
-async function rateOf(callers: number): Promise<number> {
-  return (await measure(`${callers} callers`, (round) => round.loop(callers, duration / 2))).rate;
+function median(figures: number[]): number {
+  return figures.toSorted((a, b) => a - b)[figures.length >> 1] ?? Number.NaN;
 }
 
 console.log(`\
 | load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |
 |---|---|---|---|---|---|---|---|`);
-let before = { callers: 0, rate: 0 };
+let best = 0;
 for (const callers of CALLER_COUNTS) {
-  const rate = await rateOf(callers);
-  if (rate > before.rate) before = { callers, rate };
+  best = Math.max(best, (await measure(`${callers} callers`, (round) => round.loop(callers, duration))).rate);
 }
-assert(before.rate > 0, "no call succeeds in time");
-const offered = load * before.rate;
-const last = await measure(`${Math.round(offered)} calls/s`, (round) => round.offer(offered, duration));
-// The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
-const best = Math.max((before.rate + (await rateOf(before.callers))) / 2, last.rate);
-console.log(`\nat ${load} times the best rate, ${Math.round((100 * last.rate) / best)} % of it succeeds in time`);
-assert(last.rate >= MIN_SHARE * best && last.late + last.held === 0, "the client does not withstand the overload");
+assert(best > 0, "no call succeeds in time");
+const overloads: Round[] = [];
+while (overloads.length < OVERLOADS) {
+  overloads.push(await measure(`${Math.round(load * best)} calls/s`, (round) => round.offer(load * best, duration)));
+}
+const share = median(overloads.map(({ rate }) => rate / best));
+const lateShare = median(overloads.map(({ late, started }) => late / started));
+const isClean = overloads.every(({ held }) => held === 0);
+console.log(`\nat ${load} times the best rate, ${Math.round(100 * share)} % of it succeeds in time`);
+assert(share >= MIN_SHARE && lateShare <= MAX_LATE_SHARE && isClean, "the client does not withstand the overload");

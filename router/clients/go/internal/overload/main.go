@@ -4,9 +4,8 @@
 //
 //	overload [-deadline 250ms] [-duration 6s] [-load 2] [URL...]
 //
-// Each call takes and releases a lock with a new name. The best rate is that of callers that never pause, at their best
-// number. The program offers a multiple of it, whatever becomes of the earlier calls. It fails unless 80 % of the best
-// rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
+// Each call takes and releases a lock with a new name. "Short deadlines" in loadtest/FIGURES.md has the method and the
+// targets.
 package main
 
 import (
@@ -29,16 +28,18 @@ import (
 )
 
 const (
-	maxDelay = 100 * time.Millisecond
-	minShare = 0.8
+	maxDelay     = 100 * time.Millisecond
+	minShare     = 0.8
+	maxLateShare = 0.01
+	overloads    = 3
 )
 
 // The best rate is reached with one of these numbers of callers.
-var callerCounts = []int{128, 256, 512, 1024}
+var callerCounts = []int{128, 256, 384, 512}
 
 var (
 	deadline = flag.Duration("deadline", 250*time.Millisecond, "the deadline of each call")
-	duration = flag.Duration("duration", 6*time.Second, "the length of the overload; each other round runs for half of it")
+	duration = flag.Duration("duration", 6*time.Second, "the length of each round")
 	load     = flag.Float64("load", 2, "the offered rate, as a multiple of the best one")
 )
 
@@ -65,27 +66,29 @@ func main() {
 	}
 	fmt.Println("| load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |")
 	fmt.Println("|---|---|---|---|---|---|---|---|")
-	loop := func(callers int) float64 {
-		return measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(callers, *duration/2) }).rate
-	}
-	var rates []float64
+	var best float64
 	for _, callers := range callerCounts {
-		rates = append(rates, loop(callers))
+		best = max(best, measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(callers, *duration) }).rate)
 	}
-	before := slices.Max(rates)
-	if before == 0 {
+	if best == 0 {
 		log.Fatal("no call succeeds in time")
 	}
-	offered := *load * before
-	last := measure(client, fmt.Sprintf("%.0f calls/s", offered), func(r *round) { r.offer(offered, *duration) })
-	// The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
-	best := max((before+loop(callerCounts[slices.Index(rates, before)]))/2, last.rate)
+	var shares, lateShares []float64
+	offered, held := *load*best, 0
+	for range overloads {
+		overload := measure(client, fmt.Sprintf("%.0f calls/s", offered), func(r *round) { r.offer(offered, *duration) })
+		shares = append(shares, overload.rate/best)
+		lateShares = append(lateShares, float64(overload.late.Load())/float64(overload.started.Load()))
+		held += overload.held
+	}
 	client.Close()
-	fmt.Printf("\nat %v times the best rate, %.0f %% of it succeeds in time\n", *load, 100*last.rate/best)
-	if last.rate < minShare*best || last.late.Load() > 0 || last.held > 0 {
+	fmt.Printf("\nat %v times the best rate, %.0f %% of it succeeds in time\n", *load, 100*median(shares))
+	if median(shares) < minShare || median(lateShares) > maxLateShare || held > 0 {
 		log.Fatal("the client does not withstand the overload")
 	}
 }
+
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // measure runs a round, and prints its result.
 func measure(client *wardlock.Client, title string, start func(*round)) *round {

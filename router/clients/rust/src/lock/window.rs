@@ -26,7 +26,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{LockError, unsent::Unsent};
+use super::{LockError, peak_rate::PeakRate, unsent::Unsent};
 use crate::{Error, routing::ShardRouter};
 
 /// The ages at which a dropped request counts as a missed deadline.
@@ -36,15 +36,19 @@ const PATIENCE_DECAY: f64 = 0.999;
 const EARLY_DROPS: u64 = 256;
 /// The patience of such callers, which their requests do not show.
 const USUAL_PATIENCE: Duration = Duration::from_millis(250);
-/// How long the window lasts after the last missed deadline.
+/// How long the window lasts after the last missed deadline, or the last slow answer while it was full.
 const LINGER: Duration = Duration::from_secs(1);
 /// A wait up to this length shows a caller with a deadline, which prefers a refusal to a long queue.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
-const FIRST_SIZE: f64 = 128.0;
+/// The queue for such callers, as a share of the window. Each round of answers that it takes is lost to their work.
+const QUEUE_SHARE: f64 = 0.125;
 const MIN_SIZE: f64 = 32.0;
 /// The change of the size for each answer. In one round trip, the window grows by a quarter or shrinks by half.
 const GROWTH: f64 = 0.25;
 const SHRINKAGE: f64 = 0.5;
+/// The share of the peak rate that the window keeps possible. A stall or an earlier backlog makes a whole window of answers
+/// late, and without this floor the cluster would be half idle afterwards.
+const KEPT_RATE: f64 = 0.8;
 
 /// The window of one client.
 pub(crate) struct Window {
@@ -56,6 +60,7 @@ pub(crate) struct Window {
     lag_us: AtomicU64,
     /// The requests since the last answer that were dropped too early to show a patience.
     early_drops: AtomicU64,
+    answers: PeakRate,
     /// Whether the state has a limit. Without one, no request locks the state.
     is_limited: AtomicBool,
     state: Mutex<State>,
@@ -68,9 +73,40 @@ impl Default for Window {
             fastest_us: u64::MAX.into(),
             lag_us: 0.into(),
             early_drops: 0.into(),
+            answers: PeakRate::new(Instant::now()),
             is_limited: false.into(),
             state: Mutex::default(),
         }
+    }
+}
+
+impl Window {
+    fn latency(&self) -> Duration {
+        Duration::from_micros(self.latency_us.load(Relaxed))
+    }
+
+    /// Returns the time in which an answer should come. A busy runtime also delays a call before it is sent.
+    fn target(&self, patience: Duration) -> Duration {
+        let fastest = Duration::from_micros(self.fastest_us.load(Relaxed)).min(patience);
+        (patience / 3).max(2 * fastest).saturating_sub(Duration::from_micros(self.lag_us.load(Relaxed)))
+    }
+
+    /// Returns the size at which most of the peak rate is answered within the target, by Little's law.
+    fn floor(&self, patience: Duration, now: Instant) -> f64 {
+        (KEPT_RATE * self.answers.events_in(self.target(patience), now)).max(MIN_SIZE)
+    }
+
+    /// Begins or prolongs the limit, because a caller with this patience has given up.
+    fn limit(&self, patience: Duration, shrinks: bool) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        let (size, until) = (self.floor(patience, now), now + LINGER);
+        let limit = state.limit.get_or_insert(Limit { size, patience, until });
+        // A caller that has started late seems less patient than it is, so the estimate falls only slowly.
+        (limit.patience, limit.until) = (patience.max(limit.patience.mul_f64(PATIENCE_DECAY)), until);
+        if shrinks {
+            limit.shrink(self.floor(limit.patience, now));
+        }
+        self.is_limited.store(true, Relaxed);
     }
 }
 
@@ -89,16 +125,8 @@ struct Limit {
 }
 
 impl Limit {
-    fn shrink(&mut self) {
-        self.size = (self.size - SHRINKAGE).max(MIN_SIZE);
-    }
-
-    fn note_answer(&mut self, latency: Duration, fastest: Duration, is_full: bool) {
-        if latency > (self.patience / 3).max(2 * fastest) {
-            self.shrink();
-        } else if is_full {
-            self.size += GROWTH;
-        }
+    fn shrink(&mut self, floor: f64) {
+        self.size = (self.size - SHRINKAGE).max(floor.min(self.size));
     }
 }
 
@@ -111,13 +139,9 @@ impl State {
         self.queue.first_key_value().map_or(Duration::ZERO, |(_, (since, _))| since.elapsed())
     }
 
-    /// Returns whether the queue is too long for an impatient caller. The window lasts as long as it refuses callers.
-    fn sheds(&mut self, now: Instant) -> bool {
-        let Some(limit) = self.limit.as_mut().filter(|limit| self.queue.len() as f64 > limit.size / 2.0) else {
-            return false;
-        };
-        limit.until = now + LINGER;
-        true
+    /// Returns whether the queue is too long for an impatient caller.
+    fn sheds(&self) -> bool {
+        self.limit.as_ref().is_some_and(|limit| self.queue.len() as f64 > limit.size * QUEUE_SHARE)
     }
 
     /// Gives the free places to queued requests.
@@ -139,7 +163,7 @@ pub(crate) async fn admit(router: &ShardRouter, wait: Duration) -> Result<(), Lo
     }
     let began = Instant::now();
     let unsent = Unsent::new(router, began, || true);
-    let check = || match !wait.is_zero() && wait <= SHORT_WAIT && router.window.state.lock().sheds(Instant::now()) {
+    let check = || match !wait.is_zero() && wait <= SHORT_WAIT && router.window.state.lock().sheds() {
         true => Err(Error::Overloaded.into()),
         false => Ok(()),
     };
@@ -235,17 +259,25 @@ impl<'a> Ticket<'a> {
             Err(LockError::Held(_) | LockError::WaitTimeout(_)) => wait,
             Err(_) => return,
         };
-        let latency = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed()).saturating_sub(waited);
+        let (window, now) = (self.window, Instant::now());
+        let latency = self.sent.map_or(Duration::ZERO, |sent| now - sent).saturating_sub(waited);
         let latency_us = latency.as_micros() as u64;
-        self.window.latency_us.store(latency_us, Relaxed);
-        self.window.early_drops.store(0, Relaxed);
-        let fastest = Duration::from_micros(self.window.fastest_us.fetch_min(latency_us, Relaxed));
+        window.latency_us.store(latency_us, Relaxed);
+        window.fastest_us.fetch_min(latency_us, Relaxed);
+        window.early_drops.store(0, Relaxed);
+        window.answers.count(now);
         if self.patience.is_some() {
-            let state = &mut *self.window.state.lock();
-            if let Some(limit) = &mut state.limit {
-                // A busy runtime also delays a call before it is sent, and again at its release.
-                let lag = Duration::from_micros(self.window.lag_us.load(Relaxed));
-                limit.note_answer(latency + lag, fastest, !state.queue.is_empty());
+            let state = &mut *window.state.lock();
+            let Some(limit) = &mut state.limit else { return };
+            let (target, is_full) = (window.target(limit.patience), !state.queue.is_empty());
+            if latency > target {
+                limit.shrink(window.floor(limit.patience, now));
+            } else if is_full {
+                limit.size += GROWTH;
+            }
+            // While the window works, no caller misses its deadline.
+            if is_full && latency > target / 2 {
+                limit.until = now + LINGER;
             }
         }
     }
@@ -256,20 +288,8 @@ impl<'a> Ticket<'a> {
         if age < *PATIENCE.start() {
             return (self.window.early_drops.fetch_add(1, Relaxed) >= EARLY_DROPS).then_some(USUAL_PATIENCE);
         }
-        let is_slow = 2 * Duration::from_micros(self.window.latency_us.load(Relaxed)) >= age;
+        let is_slow = 2 * self.window.latency() >= age;
         (PATIENCE.contains(&age) && (self.sent.is_none() || is_slow)).then_some(age)
-    }
-
-    fn give_up(&self) {
-        let Some(patience) = self.missed_deadline() else { return };
-        let (mut state, until) = (self.window.state.lock(), Instant::now() + LINGER);
-        let limit = state.limit.get_or_insert(Limit { size: FIRST_SIZE, patience, until });
-        // A caller that has started late seems less patient than it is, so the estimate falls only slowly.
-        (limit.patience, limit.until) = (patience.max(limit.patience.mul_f64(PATIENCE_DECAY)), until);
-        if self.sent.is_some() && self.patience.is_some() {
-            limit.shrink();
-        }
-        self.window.is_limited.store(true, Relaxed);
     }
 
     fn leave(&mut self) {
@@ -284,9 +304,39 @@ impl<'a> Ticket<'a> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        if !self.has_ended {
-            self.give_up();
+        if !self.has_ended
+            && let Some(patience) = self.missed_deadline()
+        {
+            self.window.limit(patience, self.sent.is_some() && self.patience.is_some());
         }
         self.leave();
+    }
+}
+
+/// The work and the release after an acquire. Their callers are the first to give up when an overload begins.
+pub(crate) struct Sequel<'a> {
+    window: &'a Window,
+    /// The start of the acquire, until the sequel has ended.
+    began: Option<Instant>,
+}
+
+impl<'a> Sequel<'a> {
+    pub(crate) fn new(router: &'a ShardRouter, began: Instant) -> Sequel<'a> {
+        Sequel { window: &router.window, began: Some(began) }
+    }
+
+    pub(crate) fn end(mut self) {
+        self.began = None;
+    }
+}
+
+impl Drop for Sequel<'_> {
+    fn drop(&mut self) {
+        if let Some(age) = self.began.map(|began| began.elapsed())
+            && PATIENCE.contains(&age)
+            && 3 * self.window.latency() >= age
+        {
+            self.window.limit(age, false);
+        }
     }
 }

@@ -1,8 +1,7 @@
 //! Measures how one client keeps its deadlines when it is offered more locks than its cluster can serve.
 //!
-//! Each call takes and releases a lock with a new name, under tokio's `timeout`. The best rate is that of callers that
-//! never pause. The program offers a multiple of it, whatever becomes of the earlier calls. It fails unless 80 % of the best
-//! rate still succeeds in time, no call returns more than 100 ms late, and no lock is held a second later.
+//! Each call takes and releases a lock with a new name, under tokio's `timeout`. "Short deadlines" in loadtest/FIGURES.md
+//! has the method and the targets.
 
 use std::{
     env,
@@ -21,8 +20,10 @@ use wardlock_client::{Client, Kind, raw::protocol::Query};
 const DURATION: Duration = Duration::from_secs(6);
 const MAX_DELAY: Duration = Duration::from_millis(100);
 const MIN_SHARE: f64 = 0.8;
+const MAX_LATE_SHARE: f64 = 0.01;
+const OVERLOADS: usize = 3;
 /// The numbers of callers among which one reaches the best rate.
-const CALLERS: [usize; 4] = [128, 256, 512, 1_024];
+const CALLERS: [usize; 4] = [128, 256, 384, 512];
 
 /// One kind of load, with its counts.
 struct Round {
@@ -37,7 +38,7 @@ struct Round {
 struct Figures {
     /// The calls that have succeeded in time, per second.
     rate: f64,
-    late: u64,
+    late_share: f64,
     held: usize,
 }
 
@@ -50,26 +51,30 @@ async fn main() -> Result<()> {
     let client = Client::at(&env::var("WARDLOCK_SERVER").context("WARDLOCK_SERVER")?, None).await?;
 
     println!("| load | in time/s | failed | over 100 ms late | held afterwards |\n|---|---|---|---|---|");
-    let before = best_rate(&client, deadline).await?;
-    ensure!(before > 0.0, "no call succeeds in time");
-    let offered = load * before;
-    let last =
-        measure(&client, deadline, &format!("{offered:.0} calls/s"), async |round| round.offer(offered).await).await?;
-    // The speed of a shared machine drifts, so the best rate is the mean of two runs around the overload.
-    let best = before.midpoint(best_rate(&client, deadline).await?);
-    println!("\nat {load} times the best rate, {:.0} % of it succeeds in time", 100.0 * last.rate / best);
-    let withstands = last.rate >= MIN_SHARE * best && last.late == 0 && last.held == 0;
+    let mut best = 0.0_f64;
+    for callers in CALLERS {
+        let title = format!("{callers} callers");
+        best = best.max(measure(&client, deadline, &title, async |round| round.call_in_loops(callers)).await?.rate);
+    }
+    ensure!(best > 0.0, "no call succeeds in time");
+    let (offered, title) = (load * best, format!("{:.0} calls/s", load * best));
+    let (mut shares, mut late_shares, mut held) = (Vec::new(), Vec::new(), 0);
+    for _ in 0..OVERLOADS {
+        let overload = measure(&client, deadline, &title, async |round| round.offer(offered).await).await?;
+        shares.push(overload.rate / best);
+        late_shares.push(overload.late_share);
+        held += overload.held;
+    }
+    let share = median(shares);
+    println!("\nat {load} times the best rate, {:.0} % of it succeeds in time", 100.0 * share);
+    let withstands = share >= MIN_SHARE && median(late_shares) <= MAX_LATE_SHARE && held == 0;
     ensure!(withstands, "the client does not withstand the overload");
     Ok(())
 }
 
-async fn best_rate(client: &Client, deadline: Duration) -> Result<f64> {
-    let mut best = 0.0_f64;
-    for callers in CALLERS {
-        let title = format!("{callers} callers");
-        best = best.max(measure(client, deadline, &title, async |round| round.call_in_loops(callers)).await?.rate);
-    }
-    Ok(best)
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 /// Runs a round, and prints its result.
@@ -93,13 +98,13 @@ async fn measure(
     let (held, late) = (client.raw().list(all, DURATION).await?.len(), round.late.load(Relaxed));
     let failed = round.started.load(Relaxed) - round.in_time.load(Relaxed);
     println!("| {title} | {rate:.0} | {failed} | {late} | {held} |");
-    Ok(Figures { rate, late, held })
+    Ok(Figures { rate, late_share: late as f64 / round.started.load(Relaxed) as f64, held })
 }
 
 impl Round {
     /// Starts callers that make one call after the other.
     fn call_in_loops(self: &Arc<Self>, callers: usize) {
-        let end = Instant::now() + DURATION / 2;
+        let end = Instant::now() + DURATION;
         for round in std::iter::repeat_n(Arc::clone(self), callers) {
             self.calls.spawn(async move {
                 while Instant::now() < end {

@@ -100,12 +100,18 @@ public abstract sealed class Locker permits Wardlock, Session {
     public final <T, E extends Exception> T withLock(String name, LockOptions options, Work<HeldLock, T, E> work)
             throws E {
         Objects.requireNonNull(work, "work");
+        long began = System.nanoTime();
         var lock = lock(name, options);
         try {
             return new GuardedRun<>(lock).run(work);
         } catch (Error e) {
             lock.releaseAsync();
             throw e;
+        } finally {
+            // When an overload begins, callers give up during their work or release before any does in an acquire.
+            if (Thread.currentThread().isInterrupted()) {
+                pool().transport.outbox.onGivenUpAfterGrant(System.nanoTime() - began);
+            }
         }
     }
 

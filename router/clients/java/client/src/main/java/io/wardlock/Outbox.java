@@ -79,6 +79,15 @@ final class Outbox {
         intakes.get(Lane.WAIT).resume();
     }
 
+    /** Notes that the holder of a lock has run out of time after so long. Any thread may call this. */
+    void onGivenUpAfterGrant(long callersNanos) {
+        var window = windowOf(Lane.WAIT);
+        if (callersNanos >= Call.MIN_FAILED_WAIT.toNanos() && !window.overload.isShedding()) {
+            // That time includes the grace for the release.
+            loop.execute(() -> window.shedIfSlowFor(callersNanos * 4 / 5));
+        }
+    }
+
     void onOpened(Call call) {
         waits += call.lane == Lane.WAIT ? 1 : 0;
     }

@@ -40,6 +40,11 @@ final class Window {
     /** The changes of the size with each answer. They show only a round trip later, so larger ones would overshoot. */
     private static final double GROWTH = 0.125;
     private static final double SHRINKAGE = 0.25;
+    /**
+     * The share of the acquires' peak rate that the size keeps possible. A stall or an earlier backlog makes a whole
+     * window of answers late, and without this floor the cluster would be half idle afterwards.
+     */
+    private static final double KEPT_RATE = 0.7;
     private static final long MAX_RESERVATION_NANOS = Duration.ofMillis(200).toNanos();
     /** A lane whose last success is older is stalled, or its calls wait for busy locks. */
     private static final long MAX_GAP_NANOS = Duration.ofMillis(100).toNanos();
@@ -50,6 +55,7 @@ final class Window {
     private final Set<Call> active = new HashSet<>();
     private final Queue<Reservation> reservations = new ArrayDeque<>();
     private final AtomicInteger reserved = new AtomicInteger();
+    private final PeakRate grants = new PeakRate(System.nanoTime());
     /** The size while the lane sheds load. */
     private double shedSize = SIZE;
     /** The time of the last acquire without its wait for a lock, and the least such time, which is no sign of load. */
@@ -117,6 +123,7 @@ final class Window {
         long lockWait = call.isAcquire ? Duration.ofMillis(Json.number(answer.body(), "waitedMs")).toNanos() : 0;
         long latency = now - call.lastSent.nanos() - lockWait;
         if (call.isAcquire) {
+            grants.count(now);
             latencyNanos = latency;
             leastLatencyNanos = Math.min(leastLatencyNanos, latency);
             if (call.wait.isPositive()) {
@@ -125,7 +132,7 @@ final class Window {
         }
         if (overload.isShedding()) {
             boolean isLate = latency > overload.targetNanos();
-            shedSize = Math.clamp(shedSize + (isLate ? -SHRINKAGE : GROWTH), MIN_SIZE, MAX_SIZE);
+            shedSize = Math.clamp(shedSize + (isLate ? -SHRINKAGE : GROWTH), floor(now), MAX_SIZE);
         }
     }
 
@@ -137,8 +144,13 @@ final class Window {
         boolean isSlow = latencyNanos > callersNanos / 2 && latencyNanos / 2 > leastLatencyNanos;
         if (isSlow && active.size() > MIN_SIZE && !overload.isShedding()) {
             overload.shed(callersNanos);
-            shedSize = Math.max(active.size() / 2, MIN_SIZE);
+            shedSize = floor(System.nanoTime());
         }
+    }
+
+    /** Returns the size at which most of the peak rate is answered in time, by Little's law. */
+    private double floor(long now) {
+        return Math.clamp(KEPT_RATE * grants.eventsIn(overload.targetNanos(), now), MIN_SIZE, MAX_SIZE);
     }
 
     private boolean isFullWith(int calls) {

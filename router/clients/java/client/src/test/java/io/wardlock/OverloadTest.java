@@ -136,6 +136,30 @@ class OverloadTest {
     }
 
     @Test
+    void lateGrantsLeaveRoomForThePeakRate() {
+        var answer = new Answer(1, 200, false, false, 0, Json.object(), List.of());
+        inFlight.isAcquire = true;
+        inFlight.lastSent = Moment.in(LONG.negated());
+        for (int i = 0; i < 5000; i++) {
+            window.overload.shed(LONG.toNanos());
+            window.onSucceeded(inFlight, answer);
+        }
+        assertFalse(window.isFull());
+    }
+
+    @Test
+    void aPeakRateOutlastsAPauseAndIsThenForgotten() {
+        long second = Duration.ofSeconds(1).toNanos();
+        var rate = new PeakRate(0);
+        rate.count(0);
+        rate.count(0);
+        rate.count(second);
+        assertEquals(8, rate.eventsIn(second, second));
+        assertEquals(4, rate.eventsIn(second, 2 * second));
+        assertEquals(0, rate.eventsIn(second, 3 * second));
+    }
+
+    @Test
     void aReservationLapses() {
         window.deactivate(inFlight);
         window.reserve().release();

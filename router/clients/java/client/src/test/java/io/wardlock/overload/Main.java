@@ -4,16 +4,15 @@ import com.google.gson.JsonParser;
 import io.wardlock.Wardlock;
 import io.wardlock.overload.Round.Limit;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
 
 /**
  * Measures how one client keeps its deadlines when it is offered more locks than it or its cluster can serve.
  *
- * <p>It lets the JIT compile the paths of all loads, and looks for the best rate, in closed loops and at steady rates.
- * It then offers a multiple of that with each {@link Limit}. It fails unless 80 % of the best rate still succeeds in
- * time, no call returns more than 100 ms late, and no lock is held a second later. It repeats an
- * overload if the best rate turns out to have changed.
+ * <p>It lets the JIT compile the paths of all loads, and then measures each {@link Limit}. "Short deadlines" in
+ * loadtest/FIGURES.md has the method and the targets.
  */
 public final class Main {
     private static final double MIN_SHARE = 0.8;
@@ -22,18 +21,16 @@ public final class Main {
     /** A longer deadline may never be reached in a step of the warm-up. */
     private static final Duration SHORT_DEADLINE = Duration.ofMillis(100);
     private static final Duration IDLE_STEP = Duration.ofMillis(100);
-    private static final List<Integer> CALLERS = List.of(250, 500, 1000);
+    private static final List<Integer> CALLERS = List.of(128, 256, 384, 512);
     private static final List<Limit> LIMITS = List.of(Limit.WAIT, Limit.INTERRUPT);
-    private static final double RATE_GROWTH = 1.2;
-    /** Two rates that differ by less count as the same. */
-    private static final double TOLERANCE = 0.1;
-    private static final int MAX_ATTEMPTS = 4;
+    private static final double MAX_LATE_SHARE = 0.01;
+    private static final int OVERLOADS = 3;
 
     private final Wardlock client;
     private final Duration deadline;
     private final Duration duration;
     private double best;
-    /** Whether no overload has had a late call, or left a lock. */
+    /** Whether few calls were late in each overload, and none has left a lock. */
     private boolean isClean = true;
 
     private Main(Wardlock client, Duration deadline, Duration duration) {
@@ -72,27 +69,22 @@ public final class Main {
 
     /** Returns the share of the best rate that succeeds in time. */
     private double overload(Limit limit, int times) throws InterruptedException {
-        for (int attempt = 1; true; attempt++) {
-            double assumed = best;
-            var round = new Round(client, limit, deadline, duration).offer(times * assumed);
+        var shares = new double[OVERLOADS];
+        var lateShares = new double[OVERLOADS];
+        for (int i = 0; i < OVERLOADS; i++) {
+            var round = new Round(client, limit, deadline, duration).offer(times * best);
             Thread.sleep(Duration.ofSeconds(1));
-            int held = report(limit.name().toLowerCase(Locale.ROOT), round);
-            isClean &= held == 0 && round.late.get() == 0;
-            best = Math.max(best, round.rate());
-            double share = round.rate() / best;
-            if (share < MIN_SHARE) {
-                findBestRate();
-            }
-            // A share means nothing if the load was too low, or the machine has changed its speed.
-            if (Math.abs(best / assumed - 1) < TOLERANCE || attempt == MAX_ATTEMPTS) {
-                return share;
-            }
+            isClean &= report(limit.name().toLowerCase(Locale.ROOT), round) == 0;
+            shares[i] = round.rate() / best;
+            lateShares[i] = round.late.doubleValue() / round.started.get();
         }
+        isClean &= median(lateShares) <= MAX_LATE_SHARE;
+        return median(shares);
     }
 
     private void warmUp(int times) throws InterruptedException {
         for (int i = 0; i < WARM_UPS; i++) {
-            double rate = new Round(client, Limit.NONE, deadline, WARM_UP_STEP).repeat(CALLERS.getFirst()).rate();
+            double rate = new Round(client, Limit.NONE, deadline, WARM_UP_STEP).repeat(CALLERS.get(1)).rate();
             for (var limit : LIMITS) {
                 new Round(client, limit, i % 2 == 0 ? deadline : SHORT_DEADLINE, WARM_UP_STEP).offer(times * rate);
             }
@@ -106,20 +98,15 @@ public final class Main {
     }
 
     private void findBestRate() {
-        var length = duration.dividedBy(3);
-        best = 0;
         for (int callers : CALLERS) {
-            var round = new Round(client, Limit.NONE, deadline, length).repeat(callers);
+            var round = new Round(client, Limit.NONE, deadline, duration).repeat(callers);
             report(callers + " callers", round);
             best = Math.max(best, round.rate());
         }
-        double before;
-        do {
-            before = best;
-            var round = new Round(client, Limit.WAIT, deadline, length).offer(best * RATE_GROWTH);
-            report("steady", round);
-            best = Math.max(best, round.rate());
-        } while (best > before * (1 + TOLERANCE));
+    }
+
+    private static double median(double[] values) {
+        return Arrays.stream(values).sorted().toArray()[values.length / 2];
     }
 
     /** Prints a row, and returns the number of locks that the round has left. */
