@@ -101,7 +101,7 @@ func (w *window) refusesLocked(now, deadline time.Time) bool {
 // patienceLocked returns the time for which a new call may queue.
 func (w *window) patienceLocked(now, deadline time.Time) time.Duration {
 	if w.size.calls < maxActiveCalls {
-		return deadline.Sub(now) / 4 // the answers are slow, so they need more of the time
+		return deadline.Sub(now) / 8 // the answers are slow, so they need more of the time
 	}
 	return deadline.Sub(now) / 2
 }

@@ -1,6 +1,9 @@
 package wardlock
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 const (
 	// maxActiveCalls limits the calls of each class that the gateway works on, so that a burst queues in the process,
@@ -9,14 +12,23 @@ const (
 	minActiveCalls = 32
 	// sizePeriod is the time between two changes of a window's size.
 	sizePeriod = 100 * time.Millisecond
+	// rateMemory is the time over which the rate of answers is averaged.
+	rateMemory = time.Second
 )
 
 // A windowSize shrinks while most answers take more than a quarter of their calls' time, and grows otherwise. The rest of
 // that time is for the queue, the work and the release. Calls without a deadline never make it shrink.
+//
+// It keeps room for the recent rate of answers. A stall makes a whole window of them late, and without this floor the
+// cluster would be half idle afterwards.
 type windowSize struct {
 	calls int
 	// base is the latency without a queue. A distant or slow cluster needs more calls in flight, not fewer.
 	base time.Duration
+	// limit is the time that the latest call with a deadline had.
+	limit time.Duration
+	// answers counts all answers, with weights that fall with their age.
+	answers float64
 
 	// These fields are about the period since the last change.
 	since              time.Time
@@ -27,6 +39,9 @@ type windowSize struct {
 func (s *windowSize) answered(latency, limit time.Duration) {
 	if s.fast+s.slow == 0 || latency < s.least {
 		s.least = latency
+	}
+	if limit > 0 {
+		s.limit = limit
 	}
 	if limit > 0 && latency > max(limit/4, min(2*s.base, limit/2)) {
 		s.slow++
@@ -40,6 +55,7 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 	if now.Sub(s.since) < sizePeriod {
 		return
 	}
+	s.answers = s.answers*math.Exp(-now.Sub(s.since).Seconds()/rateMemory.Seconds()) + float64(s.fast+s.slow)
 	hasAnswers := s.fast+s.slow > 0
 	if hasAnswers && (s.least < s.base || inFlight <= minActiveCalls) {
 		s.base = s.least
@@ -48,7 +64,8 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 	if isSlow := s.slow > s.fast || !hasAnswers && s.missed > 0; !isSlow {
 		s.calls = min(s.calls+s.calls/4, maxActiveCalls)
 	} else if inFlight > minActiveCalls {
-		s.calls = max(min(s.calls, inFlight)*2/3, minActiveCalls)
+		floor := int(s.answers / rateMemory.Seconds() * (s.limit / 4).Seconds()) // by Little's law
+		s.calls = max(min(s.calls, inFlight)*2/3, min(floor, s.calls), minActiveCalls)
 	}
 	s.since, s.fast, s.slow, s.missed = now, 0, 0, 0
 }

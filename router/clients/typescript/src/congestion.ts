@@ -5,6 +5,9 @@
  * queue, the work and the release. If the patience is unknown, the client learns it from the calls that are aborted, and
  * the window shrinks until the cluster answers in half of it. The excess stays in the process, where it costs little.
  *
+ * The window keeps room for the recent rate of answers. A stall makes a whole window of them late, and without this
+ * floor the cluster would be half idle afterwards.
+ *
  * @module
  */
 
@@ -22,6 +25,8 @@ const GROWTH = 0.25;
 const HEAVY_SHARE = 0.2;
 /** The share is a moving average over about this many calls. */
 const SAMPLES = 64;
+/** The rate of answers is an average over about this time. */
+const RATE_MEMORY = 1000;
 
 export class Congestion {
   /** The time that the cluster needed for the latest call, without any wait for a lock. */
@@ -33,6 +38,9 @@ export class Congestion {
   /** The latency without a queue. A distant or slow cluster needs more calls in flight, not fewer. */
   #baseLatency = Number.POSITIVE_INFINITY;
   #slowAt = Number.NEGATIVE_INFINITY;
+  /** The bytes of all answered calls, with weights that fall with their age. */
+  #answered = 0;
+  #answeredAt = 0;
   #abortedAfter = 0;
   #abortedShare = 0;
   #abortedAt = Number.NEGATIVE_INFINITY;
@@ -61,6 +69,8 @@ export class Congestion {
   onAnswer({ latency, bytes, inFlight }: { latency: number; bytes: number; inFlight: number }, time: number): void {
     const { patience } = this;
     this.latency = latency;
+    this.#answered = this.#answered * Math.exp((this.#answeredAt - time) / RATE_MEMORY) + bytes;
+    this.#answeredAt = time;
     this.#abortedShare -= this.#abortedShare / SAMPLES;
     if (latency < this.#baseLatency || this.size(time) <= MIN_BYTES) this.#baseLatency = latency;
     const target = Math.max(patience / 5, Math.min(2 * this.#baseLatency, patience / 2));
@@ -94,6 +104,9 @@ export class Congestion {
   }
 
   #resize(change: number): void {
-    this.#bytes = Math.min(Math.max(this.#bytes + change, MIN_BYTES), this.#maxBytes);
+    const patience = Math.min(this.patience, this.#abortedAfter || Number.POSITIVE_INFINITY);
+    // By Little's law, the answers take a quarter of the patience at this size.
+    const floor = Number.isFinite(patience) ? ((this.#answered / RATE_MEMORY) * patience) / 4 : 0;
+    this.#bytes = Math.min(Math.max(this.#bytes + change, floor, MIN_BYTES), this.#maxBytes);
   }
 }

@@ -69,7 +69,7 @@ export class Window<Call extends Windowed> {
     // The patience is only an estimate, so it never refuses a part of a burst.
     if (time - this.#backlogAt > BACKLOG_MEMORY) return false;
     const rounds = (this.#queue.size * oldest.bytes) / this.#congestion.size(time);
-    return rounds * this.#congestion.latency > patience / 5;
+    return rounds * this.#congestion.latency > patience / 10;
   }
 
   add(call: Call): void {

@@ -81,20 +81,23 @@ class Gate:
         self._patience = math.inf
         """That of the latest caller that has given up or was refused."""
         self._latency = 0.0
+        self._ended = 0.0
+        """The number of operations that have ended, with weights that fall with their age."""
         self._cpu_time = 0.0
         """That of the process when the places last changed."""
         self._least_latency = 0.0
         """The part of the latency that remains with few operations, such as that of a distant cluster."""
 
     def issue(self, label: str, limit: float, patience: float) -> Ticket:
-        """Return a ticket, or raise `Unavailable` if the queue would take a quarter of the caller's time."""
+        """Return a ticket, or raise `Unavailable` if the queue would take too much of the caller's time."""
         time = now()
         if self._queue and (delay := self._expected_delay(time)) > MIN_PATIENCE / 4:
             timeout = time_left(sys._getframe(2))
             patience = min(patience, timeout)
             # If nothing has ended since the queue began, this is a burst, which may take longer than a wait.
             is_burst = time >= self._overloaded_until and self._last_left < time - delay
-            if delay > (min(limit, timeout) if is_burst else patience) / 4 and not self.runner.closed:
+            allowed = patience / 8 if time < self._overloaded_until else patience / 4
+            if delay > (min(limit, timeout) / 4 if is_burst else allowed) and not self.runner.closed:
                 self._overloaded_until, self._patience = time + MEMORY, max(patience, MIN_PATIENCE)
                 self._on_drop(label, 0)
                 raise overloaded(label)
@@ -115,7 +118,9 @@ class Gate:
         """Free an operation's place. Only the duration of one that `is_typical` says how busy the process is."""
         if (passed := self._inside.pop(ticket, None)) is None:
             return
-        time = self._last_left = now()
+        time = now()
+        self._ended = self._ended * math.exp((self._last_left - time) / MEMORY) + is_typical
+        self._last_left = time
         if is_typical and self._resized_at <= passed < time:
             self._resize(ticket, time - passed, time)
         if self._queue and len(self._inside) < self._places:
@@ -160,7 +165,9 @@ class Gate:
         patience = min(ticket.patience, self._patience if time < self._overloaded_until else math.inf)
         target = self._least_latency + min(patience / (10 if is_busy else 4), MAX_EXTRA_LATENCY)
         factor = min(max(target / latency, 0.5), 1.25)
-        self._places = min(max(round(self._places * factor), MIN_PLACES), self._max_places)
+        # A stall makes one operation late. The places keep room for the recent rate, or the cluster would be half idle.
+        floor = 0 if is_busy else self._ended / MEMORY * min(patience, 3 * MAX_EXTRA_LATENCY) / 2
+        self._places = min(round(max(self._places * factor, floor, MIN_PLACES)), self._max_places)
 
     def _serve(self) -> None:
         time, queue = now(), self._queue
