@@ -97,8 +97,12 @@ func (l *link) attempt(ctx, owner context.Context, line *line, r *request) (*soc
 		room.missed()
 	}
 	// Other changes run to their end, because a transaction that stops halfway holds up other clients.
-	s.forget(id, r.Method == http.MethodGet || r.isAcquire)
-	r.inDoubt, r.isCounted = r.inDoubt || r.changes, r.isCounted || !r.wasSentTooLate()
+	isLate := r.isAcquire && !r.isCounted && time.Since(r.began) >= slowCall
+	s.forget(id, !isLate && (r.Method == http.MethodGet || r.isAcquire))
+	if isLate {
+		s.abandonLate(id)
+	}
+	r.inDoubt, r.isCounted = r.inDoubt || r.changes, true
 	return s, answer{}, errInterrupted
 }
 

@@ -30,7 +30,9 @@ func (l *link) reportFailures() {
 	}
 }
 
-// wasSentTooLate reports whether a slow call has been at its gateway so briefly that its caller seems merely impatient there.
-func (r *request) wasSentTooLate() bool {
-	return time.Since(r.began) >= slowCall && time.Since(r.lastSent) < slowCall
+// abandonLate abandons an acquire whose caller has waited for long. The gateway counts a failure unless the lock was busy.
+func (s *socket) abandonLate(id uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.enqueueLocked(id, `{"abandon":true,"late":true}`)
 }

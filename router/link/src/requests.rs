@@ -91,8 +91,8 @@ pub(crate) fn record_reported(mut request: FinishedRequest, sender: impl FnOnce(
     record(Protocol::Quic, request, sender);
 }
 
-/// Counts the acquires that have failed in a client of a socket before they reached any gateway.
-pub fn record_unsent_acquires(count: u32) {
+/// Counts the acquires that have failed in a client of a socket, without any gateway seeing that.
+pub fn record_unseen_failures(count: u32) {
     counts::add(Protocol::Socket, RequestKind::Acquire, RequestOutcome::Failed, SLOW, count.into());
 }
 

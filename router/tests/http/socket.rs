@@ -463,7 +463,7 @@ async fn large_reads_wait_until_their_client_has_read_earlier_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_reports_the_acquires_that_it_could_not_send() {
+async fn a_client_reports_the_failures_that_a_gateway_cannot_see() {
     let failed = || {
         let series = r#"wardlock_requests_total{protocol="socket",kind="acquire",outcome="failed"} "#;
         wardlock_link::requests::render().lines().find_map(|line| line.strip_prefix(series)?.parse::<u64>().ok())
@@ -476,6 +476,22 @@ async fn a_client_reports_the_acquires_that_it_could_not_send() {
     }
     // Other tests of this process fail a few acquires.
     assert_eq!(failed().unwrap() / 1_000_000, 1);
+
+    let abandon = |id, late| json!({"id": id, "abandon": true, "late": late});
+    let mut hundreds_after = async |items: Vec<Value>| {
+        let before = failed().unwrap();
+        socket.send(Value::from_iter(items.into_iter().chain([livez(0)]))).await;
+        while socket.answers().await.iter().all(|answer| answer["id"] != 0) {}
+        (failed().unwrap() - before) / 100
+    };
+    // The gateway reads these calls together with their ends.
+    assert_eq!(hundreds_after((100..200).flat_map(|id| [wait(id), abandon(id, true)]).collect()).await, 1);
+    assert_eq!(hundreds_after((200..300).flat_map(|id| [wait(id), abandon(id, false)]).collect()).await, 0);
+    // A refusal is no failure of the cluster, even if it comes late. A grant that comes too late is.
+    let refused = |id| json!({"id": id, "method": "POST", "path": "/locks/a/acquire", "body": {}});
+    assert_eq!(hundreds_after((300..400).map(refused).collect()).await, 0);
+    assert_eq!(hundreds_after((300..400).map(|id| abandon(id, true)).collect()).await, 0);
+    assert_eq!(hundreds_after((400..500).map(|id| abandon(id, true)).collect()).await, 1);
 }
 
 #[tokio::test(start_paused = true)]

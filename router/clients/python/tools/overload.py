@@ -141,7 +141,7 @@ def arrivals(rate: float, seconds: float) -> Iterator[float]:
 
 async def measure(callers: str, deadline: float, duration: float, load: float) -> bool:
     """Print the figures, and return whether they meet the targets."""
-    print("| best/s | offered/s | in time/s | refused early | other failures | over 100 ms late | held afterwards | MB |")
+    print("| best/s | offered/s | in time/s | refused early | other failures | over 100 ms late | left held | MB |")
     print("|---" * 8 + "|")
     shares: list[float] = []
     late_shares: list[float] = []

@@ -135,6 +135,8 @@ async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
     let began = SystemTime::now();
     eprintln!("{}: {step}", humantime::format_rfc3339_seconds(began));
     let queues = workload.form_queues().await.context("the clients cannot queue");
+    // Prometheus learns of a failure up to one scrape later. So no orders come for that long before and after a fault.
+    workload.takes_orders.set(!matches!(step, Step::AwaitAlerts));
     let taken = step.take(servers).await.context("the step could not be completed");
     let ended = Instant::now();
     // If this fails, so does the recovery.
@@ -143,6 +145,8 @@ async fn judge(step: Step, servers: &mut Servers, workload: &Workload) -> Row {
     let mut recovered = recover(servers, workload, RECOVERY_TIMEOUT.saturating_sub(ended.elapsed())).await;
     let recovery = ended.elapsed();
     if recovered.is_ok() && !step.is_planned() {
+        sleep(AFTERMATH).await;
+        workload.takes_orders.set(false);
         // The last failures arrive with the next scrape. By then, the instances of lost sessions have expired, too.
         sleep(SCRAPE_INTERVAL + AFTERMATH).await;
         recovered = recover(servers, workload, RECOVERY_TIMEOUT).await;

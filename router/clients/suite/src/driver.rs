@@ -208,6 +208,10 @@ impl Driver {
         self.process.signal(signal)
     }
 
+    pub(crate) fn set_niceness(&self, niceness: i32) -> Result<()> {
+        self.process.set_niceness(niceness)
+    }
+
     /// Returns the number of lines on stderr so far.
     pub(crate) fn stderr_len(&self) -> usize {
         self.output.borrow().stderr.len()

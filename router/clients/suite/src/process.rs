@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, setpriority_pgrp};
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep, timeout_at},
@@ -45,6 +45,11 @@ impl Process {
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         Ok(kill_process_group(self.group, signal)?)
+    }
+
+    /// Only root may lower it.
+    pub(crate) fn set_niceness(&self, niceness: i32) -> Result<()> {
+        Ok(setpriority_pgrp(Some(self.group), niceness)?)
     }
 }
 

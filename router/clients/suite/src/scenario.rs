@@ -13,7 +13,7 @@
 //! | `proxy a dismiss` | Closes the present sockets with code 1001, as a gateway does on purpose. Held messages are lost. |
 //! | `proxy a move` | Asks the client to move. The proxy closes a socket with code 1001 when the client sends `drain` on it. |
 //! | `proxy a unroute` | Answers new connections with 404, until `pass`. |
-//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections` (all so far), `open.N` (those now open to address N, from 0), `held`, `sent.KIND`, `answered.KIND`, `timed` (the calls with a `timeout`) and `failed` (the acquires that the client has reported). |
+//! | `proxy a repeat KIND`, `proxy a stats` | Sends the first such call again; returns `connections` (all so far), `open.N` (those now open to address N, from 0), `held`, `sent.KIND`, `answered.KIND`, `timed` (the calls with a `timeout`), `failed` (the acquires that the client has reported) and `late` (those that it has abandoned as late). |
 //! | `kill leader`, `kill router N`, `start router N` | Kills and starts the processes of the scenario's own cluster. |
 //! | `driver stop`, `driver continue` | Sends SIGSTOP and SIGCONT to the driver. |
 //! | `flood locks\|config prefix=P` | Causes more events than the cluster stores. |

@@ -121,9 +121,9 @@ export function serialize(request: Request): string {
   return `${JSON.stringify({ method, path, key, attached }).slice(0, -1)},"body":${body}}`;
 }
 
-/** Tells whether a slow call has been at its gateway so briefly that its caller seems merely impatient there. */
-export function wasSentTooLate(call: Call): boolean {
-  return now() - call.startedAt >= MIN_STALL && now() - call.sentAt < MIN_STALL;
+/** Tells whether a caller that gives up has waited long enough to call that a failure. */
+export function isLate(call: Call): boolean {
+  return now() - call.startedAt >= MIN_STALL;
 }
 
 /** Tells whether the last attempt was a wait or a stream that the gateway had accepted, and so failed only now. */

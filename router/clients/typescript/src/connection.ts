@@ -82,9 +82,9 @@ export class Connection<Call> {
     this.#write(JSON.stringify({ id: ++this.#lastId, ...item }));
   }
 
-  /** Drops the answers to a call. With `abandon`, the gateway also stops working on it. */
-  forget(id: number, abandon: boolean): void {
-    if (this.#inFlight.delete(id) && abandon) this.#write(`{"id":${id},"abandon":true}`);
+  /** Drops the answers to a call. With `abandon`, the gateway also stops working on it. A `late` acquire has failed. */
+  forget(id: number, abandon: boolean, late = false): void {
+    if (this.#inFlight.delete(id) && abandon) this.#write(`{"id":${id},"abandon":true${late ? ',"late":true' : ""}}`);
   }
 
   /** Closes the socket at once, and hands back the calls that are in flight. */

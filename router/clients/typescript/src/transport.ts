@@ -16,6 +16,7 @@ import { BusySet } from "./busy-map.js";
 import {
   type Call,
   type CallOptions,
+  isLate,
   latencyOf,
   type Method,
   mayOutliveKey,
@@ -23,7 +24,6 @@ import {
   type Request,
   serialize,
   serializeAttempt,
-  wasSentTooLate,
   wasServed,
   withoutService,
 } from "./call.js";
@@ -148,9 +148,10 @@ export class Transport {
         leaveSignal();
         leaveOwner();
         if (acquire) acquire.mayBeApplied ||= Boolean(call.uncertain || call.id);
-        if (acquire) acquire.isCounted ||= Boolean(call.id) && !wasSentTooLate(call);
+        const late = acquire?.isCounted === false && isLate(call);
+        if (acquire) acquire.isCounted ||= Boolean(call.id);
         // A stream would occupy the gateway, and an acquire belongs in its metrics.
-        if (call.id) this.#link.connection?.forget(call.id, method === "GET" || acquire !== undefined);
+        if (call.id) this.#link.connection?.forget(call.id, method === "GET" || acquire !== undefined, late);
       };
       const call: Call = {
         request,

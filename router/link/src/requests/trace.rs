@@ -7,7 +7,7 @@
 //! then its time counts against the cluster, so a caller that gives up in an outage is a failure.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
@@ -23,6 +23,8 @@ use super::abandoned_after;
 
 thread_local! {
     static CURRENT: RefCell<Option<Notes>> = const { RefCell::new(None) };
+    /// See [`take_delay_is_explained`].
+    static DELAY_IS_EXPLAINED: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Debug, Default)]
@@ -89,14 +91,23 @@ impl Measurement {
         }
         let Notes { trace, waited, waiting_since, is_large, is_sent_late, .. } = notes;
         let latency = waiting_since.map_or(took, |since| since - self.arrived).saturating_sub(waited);
-        let retries = if waiting_since.is_some() || !waited.is_zero() { 0 } else { trace.retries };
+        let has_queued = waiting_since.is_some() || !waited.is_zero();
+        let retries = if has_queued { 0 } else { trace.retries };
         let (outcome, latency) = match outcome.unwrap_or_else(|| abandoned_after(latency, retries)) {
             RequestOutcome::Served if is_large => (RequestOutcome::Served, Duration::ZERO),
             RequestOutcome::Refused | RequestOutcome::Failed if is_sent_late => (RequestOutcome::ClientError, latency),
             outcome => (outcome, latency),
         };
+        DELAY_IS_EXPLAINED.set(has_queued || matches!(outcome, RequestOutcome::Refused | RequestOutcome::Failed));
         FinishedRequest { kind, outcome, latency, trace }
     }
+}
+
+/// Returns whether the request that has just ended on this thread has queued for a lock, or counts as a failure. Then a
+/// caller that has given up on it adds no failure. The next call returns `false`, unless another request ends first.
+#[inline]
+pub fn take_delay_is_explained() -> bool {
+    DELAY_IS_EXPLAINED.take()
 }
 
 /// Holds the notes of an enclosing request, and restores them even after a panic.
@@ -225,6 +236,16 @@ mod tests {
         let (granted, timed_out, stalled) =
             tokio::join!(measure(wait(ms(500), Some(ms(470)))), measure(wait(ms(300), None)), measure(sleep(ms(400))));
         assert_eq!([granted.1, timed_out.1, stalled.1], [ms(40), ms(10), ms(400)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_or_a_failure_explains_a_delay_once() {
+        measure(wait(ms(2_000), None)).await;
+        assert!(take_delay_is_explained() && !take_delay_is_explained());
+        measure(sleep(ms(2_000))).await;
+        assert!(take_delay_is_explained());
+        measure(sleep(ms(400))).await;
+        assert!(!take_delay_is_explained());
     }
 
     #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ use http::StatusCode;
 use smol_str::SmolStr;
 use tokio::{sync::oneshot, task::coop, time::Instant};
 use tungstenite::protocol::frame::coding::Data;
-use wardlock_link::requests::{self, Protocol};
+use wardlock_link::requests::{self, Protocol, trace};
 use wardlock_wire::RequestOutcome;
 
 use super::{
@@ -47,6 +47,8 @@ pub(super) struct Calls<B> {
     reconnects: bool,
     /// Whether the client has asked the gateway to close the socket.
     wants_drain: bool,
+    /// All answered acquires from this id on were granted without a wait for their lock.
+    granted_from: u64,
 }
 
 struct InFlight {
@@ -95,6 +97,7 @@ impl<B: Backend> Calls<B> {
             is_unauthenticated: false,
             reconnects,
             wants_drain: false,
+            granted_from: 0,
         }
     }
 
@@ -134,9 +137,10 @@ impl<B: Backend> Calls<B> {
             items += 1;
             match item {
                 Err(problem) => self.refuse(None, problem),
-                Ok((id, Ok(Item::Abandon))) => self.abandon(id),
+                Ok((id, Ok(Item::Abandon { is_late: false }))) => self.abandon(id),
+                Ok((id, Ok(Item::Abandon { is_late: true }))) => self.abandon_late(id),
                 Ok((_, Ok(Item::Drain))) => (self.wants_drain, self.reconnects) = (true, true),
-                Ok((_, Ok(Item::Failed(count)))) => requests::record_unsent_acquires(count),
+                Ok((_, Ok(Item::Failed(count)))) => requests::record_unseen_failures(count),
                 Ok((id, _)) if self.running.contains(id) => {
                     self.refuse(None, Problem::field("id", format!("id: call {id} is still in flight")));
                 }
@@ -180,6 +184,21 @@ impl<B: Backend> Calls<B> {
         }
     }
 
+    /// Abandons an acquire, and counts it as failed unless its lock was busy. Only the client knows how long it has taken:
+    /// a gateway that is behind reads it late, or answers it before it reads that its caller has given up.
+    fn abandon_late(&mut self, id: u64) {
+        let is_unseen = if self.running.contains(id) {
+            trace::take_delay_is_explained();
+            self.abandon(id);
+            !trace::take_delay_is_explained()
+        } else {
+            id >= self.granted_from
+        };
+        if is_unseen {
+            requests::record_unseen_failures(1);
+        }
+    }
+
     /// Abandons the requests for locks and the watches, because their client has left.
     pub(super) fn abandon_waits(&mut self) {
         self.abandon_where(|kind| matches!(kind, Kind::Acquire | Kind::Watch | Kind::Snapshot));
@@ -210,6 +229,7 @@ impl<B: Backend> Calls<B> {
     }
 
     fn refuse(&mut self, id: Option<u64>, problem: Problem) {
+        self.granted_from = self.granted_from.max(id.map_or(0, |id| id.saturating_add(1)));
         let reply = self.caller.gateway().refuse(Protocol::Socket, problem);
         let charge = self.account.force(CALL_BYTES + reply.body.len());
         self.answers.push_back(Answer { id, reply, charge, holds_back: None });
@@ -235,6 +255,9 @@ impl<B: Backend> Calls<B> {
 
     fn finish(&mut self, id: u64, call: InFlight, mut reply: Reply) {
         self.is_unauthenticated |= reply.status == StatusCode::UNAUTHORIZED;
+        if matches!(call.kind, Kind::Acquire) && (trace::take_delay_is_explained() || !reply.status.is_success()) {
+            self.granted_from = self.granted_from.max(id.saturating_add(1));
+        }
         let (bytes, mut charge) = (reply.bytes(), Charge::default());
         if bytes > SMALL_ANSWER_BYTES {
             match (self.account.charge(bytes), call.kind) {

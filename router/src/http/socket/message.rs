@@ -169,7 +169,10 @@ impl<'a, T: Deserialize<'a>> Visitor<'a> for Splitter<T> {
 /// An item of a message, after its `id`.
 pub(super) enum Item<'a> {
     Call(Request<&'a str>),
-    Abandon,
+    /// Gives up a call. If that `is_late`, it is an acquire whose caller has waited long enough to call it a failure.
+    Abandon {
+        is_late: bool,
+    },
     /// The client has another socket, and wants this one closed.
     Drain,
     /// This many acquires have failed in the client before they reached a gateway.
@@ -204,6 +207,7 @@ struct CallFields {
 #[serde(deny_unknown_fields)]
 struct AbandonFields {
     abandon: bool,
+    late: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -220,7 +224,9 @@ fn read<'a>(item: &'a RawValue, attached: Option<&[u8]>) -> Parsed<'a> {
     let mut fields = Object::json(item.get().as_bytes())?;
     let id = take_json(&mut fields, "id").and_then(|id| id.parse().ok()).ok_or_else(|| Problem::field("id", ID))?;
     let item = match ["abandon", "drain", "failed"].into_iter().find(|name| fields.has(name)) {
-        Some("abandon") => fields.read().and_then(|AbandonFields { abandon }| flag("abandon", abandon, Item::Abandon)),
+        Some("abandon") => fields.read().and_then(|AbandonFields { abandon, late }| {
+            flag("abandon", abandon, Item::Abandon { is_late: late == Some(true) })
+        }),
         Some("drain") => fields.read().and_then(|DrainFields { drain }| flag("drain", drain, Item::Drain)),
         Some(_) => read_failed(fields),
         None => read_call(fields, attached).map(Item::Call),

@@ -166,9 +166,9 @@ class Call:
         timeout = 0.9 * left if self.wait is None or not self.body else left - self.body["wait"]
         return b'{"id":%d,"timeout":%.3f,%b' % (id, max(timeout, MIN_TIMEOUT), self.encoded.fields)
 
-    def was_sent_too_late(self) -> bool:
-        """Return whether it is slow, but has been at its gateway so briefly that its caller seems merely impatient."""
-        return self.created + STALL <= now() < self.last_sent + STALL
+    def is_late_acquire(self) -> bool:
+        """Return whether it is an acquire that has failed if it is given up now, and no gateway has counted that."""
+        return self.wait is not None and not self.counted and now() >= self.created + STALL
 
     def is_too_late(self, delay: float) -> bool:
         """Whether overload has cost it so much of its time that sending it would probably be in vain."""

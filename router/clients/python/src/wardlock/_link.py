@@ -155,8 +155,9 @@ class Link:
             if call.timer:
                 call.timer.cancel()
             if self._in_flight.pop(call.id, None):
-                call.counted = call.counted or not call.was_sent_too_late()
-                self._notify(b'{"id":%d,"abandon":true}' % call.id)
+                late = b',"late":true' if call.is_late_acquire() else b""
+                self._notify(b'{"id":%d,"abandon":true%s}' % (call.id, late))
+                call.counted = True
             if not call.paced:
                 self._open_bytes -= call.weight
             if window:

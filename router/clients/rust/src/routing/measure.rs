@@ -16,14 +16,14 @@ use wardlock_link::{
 use wardlock_placement::NodeId;
 use wardlock_wire::{Body, Lane, RequestKind, RequestOutcome};
 
-use super::Routing;
+use super::{Routing, attempts::Attempt};
 use crate::{Client, Error};
 
 /// Decides who counts a client's calls.
 #[derive(Default)]
 pub(crate) struct Reporting {
     is_gateway: AtomicBool,
-    /// The node that has last answered a retried call. Another one may be the cause of the retries.
+    /// The node that gets the reports. The connection to a node that has died still seems open, and would lose them.
     responsive: AtomicU32,
 }
 
@@ -33,9 +33,14 @@ pub fn mark_as_gateway(client: &Client) {
 }
 
 impl Reporting {
-    pub(crate) fn note_answer(&self, node: NodeId, answered: Option<&CallResult>) {
+    /// Sends the next reports to a node that has answered, and turns them away from one that has not.
+    pub(crate) fn note_answer(&self, node: NodeId, replicas: &[NodeId], answered: Option<&CallResult>) {
         if matches!(answered, Some(Ok(_) | Err(CallError::Refused(_)))) {
             self.responsive.store(node.0, Relaxed);
+        } else if [0, node.0].contains(&self.responsive.load(Relaxed))
+            && let Some(other) = replicas.iter().find(|replica| **replica != node)
+        {
+            self.responsive.store(other.0, Relaxed);
         }
     }
 }
@@ -50,9 +55,10 @@ impl Routing {
     }
 
     /// Reports a call whose caller has given up before any retry, if it has waited long enough to count as failed.
-    pub(crate) fn report_abandoned(&self, kind: Option<RequestKind>, began: Instant) {
-        if abandoned_after(began.elapsed(), 0) == RequestOutcome::Failed {
-            drop(self.measure(kind, None, began));
+    pub(super) fn report_abandoned(&self, kind: Option<RequestKind>, attempt: &Attempt) {
+        if abandoned_after(attempt.began.elapsed(), 0) == RequestOutcome::Failed {
+            self.reporting.note_answer(attempt.node, attempt.replicas(), None);
+            drop(self.measure(kind, None, attempt.began));
         }
     }
 

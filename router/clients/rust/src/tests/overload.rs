@@ -63,6 +63,20 @@ async fn most_of_the_best_rate_succeeds_in_time_and_a_patient_caller_is_served()
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_window_leaves_half_of_the_deadline_for_the_work() {
+    let client = cluster().client().await;
+    let results = twice_the_rate(|name| {
+        let client = client.clone();
+        async move {
+            let lock = client.lock(&name).wait(DEADLINE);
+            timeout(DEADLINE, lock.run(async |_| sleep(DEADLINE / 2).await)).await == Ok(Ok(()))
+        }
+    });
+    let in_time = results.await.into_iter().filter(|is_in_time| *is_in_time).count();
+    assert!(in_time >= 2 * RATE * 9 / 10, "{in_time}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_that_cannot_meet_its_time_limit_is_refused_before_it_is_sent() {
     let client = cluster().client().await;
     let results = twice_the_rate(|name| {

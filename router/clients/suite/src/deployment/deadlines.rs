@@ -21,22 +21,24 @@ const HEADINGS: [&str; 7] =
 
 /// Returns the table of the faults, and the number of its rows that fail.
 pub(super) async fn report(rows: &[Row], prometheus: &Prometheus) -> Result<(String, usize)> {
-    let (mut lines, mut failed) = (Vec::new(), 0);
+    let (mut lines, mut explanations, mut failed) = (Vec::new(), String::new(), 0);
     for Row { step, time, tally, returned, .. } in rows.iter().filter(|row| !row.step.is_planned()) {
-        let shown = prometheus.failed_acquires(time).await?;
+        let counted = prometheus.failed_acquires(time).await?;
+        let (seen, shown) = (tally.failed_acquires.values().sum(), counted.values().sum());
+        if !agree(seen, shown) {
+            explanations += &format!("{step}\n    clients: {:?}\n    servers: {counted:?}\n\n", tally.failed_acquires);
+        }
         let (delay, latest) = &tally.latest_order;
         let (resumption, last) = tally
             .last_trouble
             .as_ref()
             .map_or((Duration::ZERO, "all"), |(at, client)| (at.saturating_duration_since(*returned), client.as_str()));
-        let has_passed = agree(tally.failed_acquires, shown)
-            && tally.false_busy == 0
-            && *delay <= MAX_DELAY
-            && resumption <= MAX_RESUMPTION;
+        let has_passed =
+            agree(seen, shown) && tally.false_busy == 0 && *delay <= MAX_DELAY && resumption <= MAX_RESUMPTION;
         failed += usize::from(!has_passed);
         lines.push([
             step.to_string(),
-            tally.failed_acquires.to_string(),
+            seen.to_string(),
             shown.to_string(),
             tally.false_busy.to_string(),
             format!("+{} ms {latest}", delay.as_millis()),
@@ -44,7 +46,7 @@ pub(super) async fn report(rows: &[Row], prometheus: &Prometheus) -> Result<(Str
             if has_passed { "passed" } else { "FAILED" }.to_owned(),
         ]);
     }
-    Ok((table(HEADINGS, lines), failed))
+    Ok((explanations + &table(HEADINGS, lines), failed))
 }
 
 fn agree(seen: usize, shown: usize) -> bool {

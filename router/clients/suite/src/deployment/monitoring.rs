@@ -1,7 +1,7 @@
 //! A real Prometheus with the shipped configuration, and what it shows to the people on call.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     net::SocketAddr,
     ops::Range,
@@ -107,10 +107,15 @@ impl Prometheus {
         Ok((table(["in Prometheus", "pages", "failures on the overview", "result"], cells.collect()), failed))
     }
 
-    /// Returns the number of acquires that the servers have counted as failed or refused in a period.
-    pub(super) async fn failed_acquires(&self, time: &Range<SystemTime>) -> Result<usize> {
+    /// Returns the number of acquires that each server has counted as failed or refused in a period.
+    pub(super) async fn failed_acquires(&self, time: &Range<SystemTime>) -> Result<BTreeMap<String, usize>> {
         let counters = self.over(r#"wardlock_requests_total{kind="acquire", outcome=~"failed|refused"}"#, time).await?;
-        Ok(counters.iter().map(|counter| increase(&values(counter))).sum::<f64>() as usize)
+        let mut counts = BTreeMap::new();
+        for counter in &counters {
+            let server = counter["metric"]["instance"].as_str().unwrap_or_default();
+            *counts.entry(server.to_owned()).or_default() += increase(&values(counter)) as usize;
+        }
+        Ok(counts)
     }
 
     async fn observe(&self, time: Range<SystemTime>) -> Result<Shown> {

@@ -35,8 +35,8 @@ pub(super) struct Tally {
     pub(super) longest_pause: Duration,
     /// The gaps of the watches on names without events.
     pub(super) gaps: usize,
-    /// All acquires that have failed, with or without a deadline.
-    pub(super) failed_acquires: usize,
+    /// The failed acquires of each client, with or without a deadline.
+    pub(super) failed_acquires: BTreeMap<String, usize>,
     /// The orders that have called their free lock busy.
     pub(super) false_busy: usize,
     /// The longest time by which an order has outlasted its deadline, and its client.
@@ -51,10 +51,14 @@ impl Tally {
             self.latest_order = (delay, client.to_owned());
         }
         if outcome != "done" {
-            self.failed_acquires += 1;
+            self.count_failed_acquire(client);
             self.false_busy += usize::from(matches!(outcome, "wait-timeout" | "held"));
             self.note_trouble(client, began);
         }
+    }
+
+    pub(super) fn count_failed_acquire(&mut self, client: &str) {
+        *self.failed_acquires.entry(client.to_owned()).or_default() += 1;
     }
 
     pub(super) fn note_trouble(&mut self, client: &str, at: Instant) {

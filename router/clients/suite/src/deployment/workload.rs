@@ -39,12 +39,18 @@ use crate::{
 pub(super) const TTL: Duration = Duration::from_secs(10);
 /// The service that all workers register and cache.
 const SERVICE: &str = "web";
+/// Real clients have machines of their own. So the timers of the workers must not wait for the servers' CPU, and the
+/// servers must not wait for the handshakes of the idle clients.
+const WORKER_NICENESS: i32 = -10;
+const IDLE_NICENESS: i32 = 10;
 
 type SharedTally = Rc<RefCell<Tally>>;
 
 pub(super) struct Workload {
     workers: Vec<Worker>,
     orders: Vec<Orders>,
+    /// Whether new orders arrive.
+    pub(super) takes_orders: Cell<bool>,
     writers: Vec<Writer>,
     idle: IdleClients,
     api: SocketAddr,
@@ -59,11 +65,11 @@ impl Workload {
         let pools = servers.pools().map(|pool| {
             (pool.route, json!({"addresses": pool.urls, "certs": servers.certs(), "ttlMs": TTL.as_millis() as u64}))
         });
-        let idle = IdleClients::connect(start_driver(idle_client)?, &pools, servers.api).await?;
+        let idle = IdleClients::connect(start_driver(idle_client, IDLE_NICENESS)?, &pools, servers.api).await?;
         let since = api::get(servers.api, "/locks", &json!({})).await?["token"].take();
         let (mut workers, mut orders) = (Vec::new(), Vec::new());
         for client in clients {
-            let driver = Rc::new(start_driver(client)?);
+            let driver = Rc::new(start_driver(client, WORKER_NICENESS)?);
             let mut take_orders =
                 |name, client| orders.push(Orders { name, driver: driver.clone(), client, tally: tally.clone() });
             if client.transport == Transport::Quic {
@@ -83,7 +89,8 @@ impl Workload {
         let tls = certs::connector(&servers.certs())?;
         let writer = |keeps_alive| Writer::new(balancer_address(), tls.clone(), keeps_alive, tally.clone());
         let writers = [true, true, true, false].map(writer).into();
-        let workload = Workload { workers, orders, writers, idle, api: servers.api, tally, last_number: Cell::new(0) };
+        let (takes_orders, last_number) = Default::default();
+        let workload = Workload { workers, orders, takes_orders, writers, idle, api: servers.api, tally, last_number };
         workload.register().await?;
         Ok(workload)
     }
@@ -101,7 +108,7 @@ impl Workload {
     pub(super) async fn run(&self) {
         tokio::join!(
             join_all(self.workers.iter().map(Worker::run)),
-            join_all(self.orders.iter().map(Orders::run)),
+            join_all(self.orders.iter().map(|orders| orders.run(&self.takes_orders))),
             join_all(self.writers.iter().map(Writer::run))
         );
     }
@@ -158,9 +165,11 @@ impl Workload {
 }
 
 /// Starts a driver that ignores the machine's HTTP proxy, which the deployment cannot reach.
-fn start_driver(client: &Client) -> Result<Driver> {
+fn start_driver(client: &Client, niceness: i32) -> Result<Driver> {
     let mut command = client.command("driver")?;
-    Driver::spawn(command.env_remove("https_proxy").env_remove("HTTPS_PROXY"))
+    let driver = Driver::spawn(command.env_remove("https_proxy").env_remove("HTTPS_PROXY"))?;
+    driver.set_niceness(niceness)?;
+    Ok(driver)
 }
 
 /// Sends a command that prepares the work, and returns the object that it creates.

@@ -92,6 +92,8 @@ pub(crate) struct Network {
     timed: u64,
     /// The number of acquires that the client has reported as failed.
     failed: u64,
+    /// The number of acquires that it has abandoned as late.
+    late: u64,
 }
 
 impl Network {
@@ -135,7 +137,10 @@ impl Network {
             return "other";
         };
         let (kind, counts) = match direction {
-            Direction::Requests if item.json["abandon"] == true => ("abandon", &mut self.sent),
+            Direction::Requests if item.json["abandon"] == true => {
+                self.late += u64::from(item.json["late"] == true);
+                ("abandon", &mut self.sent)
+            }
             Direction::Requests if item.json["drain"] == true => ("drain", &mut self.sent),
             Direction::Requests if item.json["failed"].is_u64() => {
                 self.failed += item.json["failed"].as_u64().unwrap_or_default();
@@ -264,7 +269,7 @@ impl Network {
             }
         }
         json!({"connections": self.opened, "open": open, "held": self.held.len(), "sent": self.sent,
-            "answered": self.answered, "timed": self.timed, "failed": self.failed})
+            "answered": self.answered, "timed": self.timed, "failed": self.failed, "late": self.late})
     }
 }
 

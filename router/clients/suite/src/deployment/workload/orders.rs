@@ -1,6 +1,6 @@
 //! A service that takes a new lock for each order, at a steady rate and with a short deadline.
 
-use std::{rc::Rc, time::Duration};
+use std::{cell::Cell, future::ready, rc::Rc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use serde_json::json;
@@ -23,11 +23,11 @@ pub(super) struct Orders {
 }
 
 impl Orders {
-    /// Takes orders until the future is dropped. None waits for an earlier one.
-    pub(super) async fn run(&self) {
+    /// Takes orders while `is_open`, until the future is dropped. None waits for an earlier one.
+    pub(super) async fn run(&self, is_open: &Cell<bool>) {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let arrivals = stream::poll_fn(|context| ticks.poll_tick(context).map(Some));
+        let arrivals = stream::poll_fn(|context| ticks.poll_tick(context).map(Some)).filter(|_| ready(is_open.get()));
         arrivals.enumerate().for_each_concurrent(None, |(number, _)| self.take(number)).await;
     }
 

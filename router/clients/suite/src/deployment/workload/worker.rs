@@ -125,7 +125,9 @@ impl Worker {
         if self.driver.try_response(guard).is_none() {
             self.driver.send("cancel", Some(guard), json!({}));
         }
-        self.tally.borrow_mut().failed_acquires += usize::from(grant.is_none());
+        if grant.is_none() {
+            self.tally.borrow_mut().count_failed_acquire(&self.name);
+        }
         grant?["token"].as_u64()
     }
 

@@ -176,12 +176,12 @@ final class Call {
 
     /** Returns whether a gateway counts it in its metrics if it ends now. */
     boolean isKnownToGateway() {
-        return id != 0 && !wasSentTooLate() || hasFailedAtGateway;
+        return id != 0 || hasFailedAtGateway;
     }
 
-    /** Returns whether it is slow, but has been at its gateway so briefly that its caller seems merely impatient. */
-    private boolean wasSentTooLate() {
-        return created.plus(MIN_FAILED_WAIT).hasPassed() && !lastSent.plus(MIN_FAILED_WAIT).hasPassed();
+    /** Returns whether it is an acquire that has failed if it is given up now, and no gateway has counted that yet. */
+    boolean isLateAcquire() {
+        return isAcquire && !hasFailedAtGateway && created.plus(MIN_FAILED_WAIT).hasPassed();
     }
 
     /** Returns whether all its attempts were refused before they had an effect. */

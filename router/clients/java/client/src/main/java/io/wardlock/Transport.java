@@ -22,6 +22,10 @@ import java.util.concurrent.atomic.AtomicLong;
  * lets go, so messages grow with the load and no call waits for a timer.
  */
 final class Transport {
+    /** An attempt that is given up. The gateway counts a late one as failed, unless its lock was busy. */
+    private record Abandoned(long id, boolean isLate) {
+    }
+
     /** An alarm that is later than this shows that the process did not run. */
     private static final Duration MAX_ALARM_DELAY = Duration.ofMillis(20);
     /** One report has the failed acquires of this time. */
@@ -35,7 +39,7 @@ final class Transport {
     private final Loop.Alarm reportAlarm;
     private final Set<Call> open = new LinkedHashSet<>();
     private final Map<Long, Call> inFlight = new HashMap<>();
-    private final Queue<Long> abandoned = new ArrayDeque<>();
+    private final Queue<Abandoned> abandoned = new ArrayDeque<>();
     private final RetryBudget budget = new RetryBudget();
     /** The gateway's refusal of the present connection's credential, or null. */
     private WardlockException credentialError;
@@ -239,7 +243,8 @@ final class Transport {
             }
         }
         while (!message.isFull() && !abandoned.isEmpty()) {
-            message.addNotice("id", abandoned.remove(), "abandon", true);
+            var call = abandoned.remove();
+            message.addNotice("id", call.id(), "abandon", true, "late", call.isLate() ? true : null);
         }
         var now = Moment.now();
         boolean congested = connection.isCongested();
@@ -381,12 +386,13 @@ final class Transport {
         }
         call.alarm.cancel();
         outbox.onEnded(call);
+        boolean isLate = call.id != 0 && call.isLateAcquire();
         if (call.id != 0) {
             call.onGivenUpInFlight();
         }
         // Other numbered calls go on, or end by their cancellation. The gateway must know who gives up an acquire.
         if (inFlight.remove(call.id) != null && (call.isAcquire || call.body == null || !call.body.has("seq"))) {
-            abandoned.add(call.id);
+            abandoned.add(new Abandoned(call.id, isLate));
         }
         call.id = 0;
         if (isConnected()) {
