@@ -76,3 +76,24 @@ func TestAWindowKeepsMostOfTheRateInTimeAtTwiceTheCapacity(t *testing.T) {
 		})
 	}
 }
+
+func TestAStallLeavesRoomForTheRecentRate(t *testing.T) {
+	const limit, perPeriod = 250 * time.Millisecond, 200
+	now := time.Now()
+	size := windowSize{calls: maxActiveCalls, since: now}
+	answer := func(periods int, latency time.Duration) {
+		for range periods {
+			for range perPeriod {
+				size.answered(latency, limit)
+			}
+			now = now.Add(sizePeriod)
+			size.adapt(now, size.calls)
+		}
+	}
+	answer(30, time.Millisecond)
+	answer(10, limit)
+	// 2,000 answers a second take a quarter of the limit with 125 calls in flight.
+	if size.calls < 120 || size.calls > 140 {
+		t.Errorf("the window has %d places", size.calls)
+	}
+}
