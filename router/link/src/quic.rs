@@ -33,6 +33,7 @@ mod renewal;
 mod resolve;
 mod seeds;
 mod settings;
+mod silence;
 #[cfg(target_os = "linux")]
 mod socket;
 mod table;
@@ -47,7 +48,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use dial::Dial;
@@ -402,11 +403,12 @@ impl Transport for Endpoint {
         self.send_call(to, lane, body, true)
     }
 
-    fn report(&self, to: NodeId, request: FinishedRequest) {
+    fn report(&self, request: FinishedRequest) {
+        // The connection to a node that has died still seems open, and would lose the report.
+        let mut connections = self.0.table.connections();
+        connections.sort_by_cached_key(|connection| connection.silence.duration(Instant::now()));
         let retried = Message::Retried(Box::new(request));
-        if !self.0.table.current(to).is_some_and(|connection| connection.report(&retried)) {
-            self.0.table.connections().iter().any(|connection| connection.report(&retried));
-        }
+        connections.iter().any(|connection| connection.report(&retried));
     }
 
     fn clients(&self) -> Vec<ClientCertificate> {

@@ -64,8 +64,8 @@ pub trait Transport: Send + Sync + 'static {
         self.call_borrowed(to, lane, body)
     }
 
-    /// Gives such a request to a node to count, preferably to this one.
-    fn report(&self, _: NodeId, _: FinishedRequest) {}
+    /// Gives such a request to a node to count.
+    fn report(&self, _: FinishedRequest) {}
 
     /// Returns the certificates of the connected clients, those that expire first at the front, as many as fit into an
     /// answer.

@@ -511,8 +511,8 @@ impl Transport for Relayed {
         self.endpoint.call_measured(to, lane, body)
     }
 
-    fn report(&self, to: NodeId, request: FinishedRequest) {
-        self.endpoint.report(to, request);
+    fn report(&self, request: FinishedRequest) {
+        self.endpoint.report(request);
     }
 }
 

@@ -27,6 +27,7 @@ use super::{
     peer_timeout::PeerTimeout,
     renewal::Certificates,
     settings,
+    silence::Silence,
     threads::Driver,
 };
 use crate::{
@@ -57,6 +58,7 @@ pub(super) struct Connection {
     pub(super) dialed: bool,
     pub(super) since: Instant,
     pub(super) certificates: Certificates,
+    pub(super) silence: Silence,
     quic: quinn::Connection,
     /// Only for a peer that is a node.
     timeout: Option<Arc<PeerTimeout>>,
@@ -111,6 +113,7 @@ impl Connection {
             dialed,
             since: Instant::now(),
             certificates,
+            silence: Silence::new(Instant::now()),
             quic,
             pending: Pending::new(),
             lanes,
@@ -148,6 +151,7 @@ impl Connection {
         if self.cluster_version < ClusterVersion::LATEST && operation(body).is_some_and(Op::may_queue) {
             self.pending.set_queued(waiting.id());
         }
+        self.silence.note_call(Instant::now);
         match outgoing.call(waiting.id(), body, is_measured) {
             Ok(()) => PendingReply::sent(waiting),
             Err(error) => PendingReply::failed(CallError::NotSent(error.to_string())),
@@ -329,6 +333,7 @@ async fn frames(
     let decoder = Decoder::new(limit);
     loop {
         let arrived = tokio::time::Instant::now();
+        connection.silence.note_message();
         while let Some(message) = decoder.decode(&mut buffer).map_err(|error| error.to_string())? {
             connection.dispatch(shared, sink, message, arrived)?;
         }

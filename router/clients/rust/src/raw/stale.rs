@@ -162,7 +162,6 @@ impl ShardRouter {
             if tries == 0 && !matches!(answered, Some(Ok(_))) {
                 *retried = self.measure(Some(RequestKind::Read), answered.as_ref(), now);
             }
-            self.reporting.note_answer(node, replicas, answered.as_ref());
             let then = match answered {
                 Some(Ok(response)) => return aged(response),
                 Some(Err(error)) => call.after_error(self, error, &mut request, group, node, known)?,

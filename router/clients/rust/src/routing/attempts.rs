@@ -37,11 +37,6 @@ pub(super) struct Attempt {
 pub(super) type Polled = (Attempt, Option<CallResult>);
 
 impl Attempt {
-    /// Returns the nodes of its group.
-    pub(super) fn replicas(&self) -> &[NodeId] {
-        self.routes.group(self.group).map_or(&[], |group| &group.replicas)
-    }
-
     /// Whether the node has said that the call waits in the queue of a lock.
     pub(super) fn has_queued(&self) -> bool {
         self.reply.has_queued()

@@ -5,7 +5,7 @@
 
 use std::{
     pin::Pin,
-    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use tokio::time::Instant;
@@ -16,33 +16,18 @@ use wardlock_link::{
 use wardlock_placement::NodeId;
 use wardlock_wire::{Body, Lane, RequestKind, RequestOutcome};
 
-use super::{Routing, attempts::Attempt};
+use super::Routing;
 use crate::{Client, Error};
 
 /// Decides who counts a client's calls.
 #[derive(Default)]
 pub(crate) struct Reporting {
     is_gateway: AtomicBool,
-    /// The node that gets the reports. The connection to a node that has died still seems open, and would lose them.
-    responsive: AtomicU32,
 }
 
 /// Declares that a client serves a gateway, which counts the requests behind its calls itself.
 pub fn mark_as_gateway(client: &Client) {
     client.router().reporting.is_gateway.store(true, Relaxed);
-}
-
-impl Reporting {
-    /// Sends the next reports to a node that has answered, and turns them away from one that has not.
-    pub(crate) fn note_answer(&self, node: NodeId, replicas: &[NodeId], answered: Option<&CallResult>) {
-        if matches!(answered, Some(Ok(_) | Err(CallError::Refused(_)))) {
-            self.responsive.store(node.0, Relaxed);
-        } else if [0, node.0].contains(&self.responsive.load(Relaxed))
-            && let Some(other) = replicas.iter().find(|replica| **replica != node)
-        {
-            self.responsive.store(other.0, Relaxed);
-        }
-    }
 }
 
 impl Routing {
@@ -55,10 +40,9 @@ impl Routing {
     }
 
     /// Reports a call whose caller has given up before any retry, if it has waited long enough to count as failed.
-    pub(super) fn report_abandoned(&self, kind: Option<RequestKind>, attempt: &Attempt) {
-        if abandoned_after(attempt.began.elapsed(), 0) == RequestOutcome::Failed {
-            self.reporting.note_answer(attempt.node, attempt.replicas(), None);
-            drop(self.measure(kind, None, attempt.began));
+    pub(crate) fn report_abandoned(&self, kind: Option<RequestKind>, began: Instant) {
+        if abandoned_after(began.elapsed(), 0) == RequestOutcome::Failed {
+            drop(self.measure(kind, None, began));
         }
     }
 
@@ -99,7 +83,7 @@ impl RetriedCall<'_> {
 impl Drop for RetriedCall<'_> {
     fn drop(&mut self) {
         let request = self.measurement.finish(self.kind, self.outcome, self.measurement.elapsed());
-        self.routing.dialer.report(NodeId(self.routing.reporting.responsive.load(Relaxed)), request);
+        self.routing.dialer.report(request);
     }
 }
 

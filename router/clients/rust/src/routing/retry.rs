@@ -160,7 +160,7 @@ impl Drop for CallFuture<'_> {
     fn drop(&mut self) {
         if let Some(attempt) = self.first_attempt.as_ref().filter(|attempt| !attempt.has_queued()) {
             let kind = self.request.as_ref().and_then(ShardRequest::operation).and_then(Op::request_kind);
-            self.router.report_abandoned(kind, attempt);
+            self.router.report_abandoned(kind, attempt.began);
         }
     }
 }
@@ -263,7 +263,6 @@ impl ShardRouter {
                 (call.unserved_since, call.renewals) = (None, 0);
             }
             call.is_held = answered.is_none() || open.has_overdue();
-            self.reporting.note_answer(node, attempt.replicas(), answered.as_ref());
             call.leader.note(routes.map(), node, answered.as_ref());
             let known = routes.map().version;
             let Some(group) = routes.group(attempt.group) else { continue };

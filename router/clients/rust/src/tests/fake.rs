@@ -41,8 +41,8 @@ pub(super) struct Fake {
     pub(super) peers: Mutex<BTreeMap<NodeId, String>>,
     /// The cause of every call that is not sent.
     pub(super) rejection: Mutex<Option<Rejection>>,
-    /// The calls that the client has measured itself, each with the node that it has told.
-    pub(super) reports: Mutex<Vec<(NodeId, FinishedRequest)>>,
+    /// The calls that the client has measured itself.
+    pub(super) reports: Mutex<Vec<FinishedRequest>>,
     pending: Arc<Pending>,
 }
 
@@ -87,8 +87,8 @@ impl Fake {
 }
 
 impl Transport for Fake {
-    fn report(&self, to: NodeId, request: FinishedRequest) {
-        self.reports.lock().expect("reports").push((to, request));
+    fn report(&self, request: FinishedRequest) {
+        self.reports.lock().expect("reports").push(request);
     }
 
     fn call(&self, to: NodeId, _: Lane, body: Body) -> PendingReply {

@@ -14,7 +14,7 @@ use wardlock_protocol::*;
 use wardlock_wire::{Op, Refusal, RequestKind, RequestOutcome};
 
 use super::fake::{Fake, Reply, healthy, map, outcome, refuse};
-use crate::{Error, LockError, NodeId};
+use crate::{Error, LockError};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -101,26 +101,9 @@ async fn acquires_that_an_outage_keeps_from_being_sent_are_reported_as_failed() 
         join_all((0..40).map(|_| acquire())).await;
         let reports = fake.reports.lock().unwrap();
         let failed =
-            reports.iter().filter(|(_, it)| (it.kind, it.outcome) == (RequestKind::Acquire, RequestOutcome::Failed));
+            reports.iter().filter(|it| (it.kind, it.outcome) == (RequestKind::Acquire, RequestOutcome::Failed));
         assert_eq!(failed.count(), 40);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failure_is_not_reported_to_the_node_that_has_fallen_silent() {
-    const LEADER: NodeId = NodeId(2);
-    let fake = Fake::new(map(1, 1), |node, _, op| match op {
-        _ if node != LEADER => refuse(Refusal::NotLeader { hint: Some(LEADER) }),
-        Op::Write(Command::Acquire(_)) => Reply::Never,
-        _ => healthy(op),
-    });
-    let client = fake.client().await;
-    let session = client.session("own").open().await.expect("open");
-    fake.reports.lock().unwrap().clear();
-    assert!(timeout(SECOND / 4, session.lock("a").acquire()).await.is_err());
-    let reports = fake.reports.lock().unwrap();
-    let told = reports.iter().filter(|(_, it)| it.kind == RequestKind::Acquire).map(|(node, _)| *node);
-    assert_eq!(told.collect::<Vec<_>>(), [NodeId(1)]);
 }
 
 #[tokio::test(start_paused = true)]
