@@ -1,5 +1,6 @@
 import { BusySet } from "./busy-map.js";
 import { Congestion } from "./congestion.js";
+import { isProcessBusy } from "./cpu.js";
 import { Queue } from "./queue.js";
 import { now, sleep } from "./time.js";
 
@@ -69,7 +70,8 @@ export class Window<Call extends Windowed> {
     // The patience is only an estimate, so it never refuses a part of a burst.
     if (time - this.#backlogAt > BACKLOG_MEMORY) return false;
     const rounds = (this.#queue.size * oldest.bytes) / this.#congestion.size(time);
-    return rounds * this.#congestion.latency > patience / 10;
+    // A slow cluster needs most of the caller's time. A busy process needs a queue that bridges its own pauses.
+    return rounds * this.#congestion.latency > patience / (this.#congestion.isProcessBusy ? 5 : 10);
   }
 
   add(call: Call): void {
@@ -101,6 +103,7 @@ export class Window<Call extends Windowed> {
     const time = now();
     const oldest = this.#queue.first;
     if (oldest && this.#timeInQueue(oldest, time) > MIN_BACKLOG_AGE) this.#backlogAt = time;
+    this.#congestion.isProcessBusy = isProcessBusy(time);
     this.#congestion.onAnswer({ latency, bytes: call.bytes, inFlight: this.#peakBytes }, time);
   }
 

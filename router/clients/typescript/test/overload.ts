@@ -14,7 +14,7 @@ const MIN_SHARE = 0.8;
 const MAX_LATE_SHARE = 0.01;
 const OVERLOADS = 3;
 /** The best rate is reached with one of these numbers of callers. */
-const CALLER_COUNTS = [128, 256, 384, 512];
+const CALLER_COUNTS = [128, 256, 384, 512, 1024];
 
 const { values } = parseArgs({
   options: {
@@ -45,11 +45,11 @@ class Round {
   rate = 0;
   held = 0;
 
-  /** Runs callers that make one call after the other. The client sees no deadline, so it refuses nothing. */
+  /** Runs callers that make one call after the other. Their signals cost as much, but are too long to cause refusals. */
   async loop(callers: number, length: number): Promise<void> {
     const end = performance.now() + length;
     const caller = async () => {
-      while (performance.now() < end) await this.#call({});
+      while (performance.now() < end) await this.#call({ signal: AbortSignal.timeout(10 * deadline) });
     };
     await Promise.all(Array.from({ length: callers }, caller));
   }
@@ -65,7 +65,7 @@ class Round {
   }
 
   /** Takes and releases a lock, and counts the result. */
-  async #call(options: { signal?: AbortSignal; wait?: number | undefined }): Promise<void> {
+  async #call(options: { signal: AbortSignal; wait?: number | undefined }): Promise<void> {
     const due = performance.now() + deadline;
     const error = await client.locks.request(this.prefix + this.started++, options, () => {}).catch((error) => error);
     const delay = performance.now() - due;
@@ -103,6 +103,8 @@ for (const callers of CALLER_COUNTS) {
   best = Math.max(best, (await measure(`${callers} callers`, (round) => round.loop(callers, duration))).rate);
 }
 assert(best > 0, "no call succeeds in time");
+// The signals of those callers must not fire during the overload.
+await sleep(10 * deadline);
 const overloads: Round[] = [];
 while (overloads.length < OVERLOADS) {
   overloads.push(await measure(`${Math.round(load * best)} calls/s`, (round) => round.offer(load * best, duration)));

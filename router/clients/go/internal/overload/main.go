@@ -35,7 +35,7 @@ const (
 )
 
 // The best rate is reached with one of these numbers of callers.
-var callerCounts = []int{128, 256, 384, 512}
+var callerCounts = []int{128, 256, 384, 512, 1024}
 
 var (
 	deadline = flag.Duration("deadline", 250*time.Millisecond, "the deadline of each call")

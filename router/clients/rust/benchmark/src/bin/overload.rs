@@ -23,7 +23,7 @@ const MIN_SHARE: f64 = 0.8;
 const MAX_LATE_SHARE: f64 = 0.01;
 const OVERLOADS: usize = 3;
 /// The numbers of callers among which one reaches the best rate.
-const CALLERS: [usize; 4] = [128, 256, 384, 512];
+const CALLERS: [usize; 6] = [128, 256, 384, 512, 1_024, 2_048];
 
 /// One kind of load, with its counts.
 struct Round {

@@ -21,7 +21,7 @@ public final class Main {
     /** A longer deadline may never be reached in a step of the warm-up. */
     private static final Duration SHORT_DEADLINE = Duration.ofMillis(100);
     private static final Duration IDLE_STEP = Duration.ofMillis(100);
-    private static final List<Integer> CALLERS = List.of(128, 256, 384, 512);
+    private static final List<Integer> CALLERS = List.of(128, 256, 384, 512, 1024);
     private static final List<Limit> LIMITS = List.of(Limit.WAIT, Limit.INTERRUPT);
     private static final double MAX_LATE_SHARE = 0.01;
     private static final int OVERLOADS = 3;
