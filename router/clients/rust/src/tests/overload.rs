@@ -100,7 +100,8 @@ async fn most_of_the_excess_with_a_short_wait_is_refused_at_once() {
         }
     });
     let refused = results.await.into_iter().filter(|is_refused| *is_refused).count();
-    assert!((3 * RATE / 2..=2 * RATE).contains(&refused), "{refused}");
+    // The window can be fuller at the start of these two seconds than at their end.
+    assert!((3 * RATE / 2..=2 * RATE + RATE / 10).contains(&refused), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
