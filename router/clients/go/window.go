@@ -86,7 +86,7 @@ func (w *window) enter(ctx, owner context.Context, abort <-chan struct{}, deadli
 	return errInterrupted
 }
 
-// refuses reports whether enter would return errNoRoom at once.
+// refuses reports whether enter would return errNoRoom at once, and counts that as a refusal.
 func (w *window) refuses(now, deadline time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -95,13 +95,17 @@ func (w *window) refuses(now, deadline time.Time) bool {
 
 func (w *window) refusesLocked(now, deadline time.Time) bool {
 	oldest := w.queue.Front()
-	return oldest != nil && !deadline.IsZero() && now.Sub(oldest.Value.(*queuedCall).since) > w.patienceLocked(now, deadline)/2
+	if oldest == nil || deadline.IsZero() || now.Sub(oldest.Value.(*queuedCall).since) <= w.patienceLocked(now, deadline)/2 {
+		return false
+	}
+	w.size.refused++
+	return true
 }
 
 // patienceLocked returns the time for which a new call may queue.
 func (w *window) patienceLocked(now, deadline time.Time) time.Duration {
-	if w.size.calls < maxActiveCalls {
-		return deadline.Sub(now) / 8 // the answers are slow, so they need more of the time
+	if w.size.isOverloaded(now) {
+		return deadline.Sub(now) / 8 // a longer queue serves no more calls, and leaves each of them less time
 	}
 	return deadline.Sub(now) / 2
 }

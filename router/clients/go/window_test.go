@@ -77,6 +77,37 @@ func TestAWindowKeepsMostOfTheRateInTimeAtTwiceTheCapacity(t *testing.T) {
 	}
 }
 
+// The cluster here answers each call in a fifth of its time, so the window keeps its full size.
+func TestALastingOverloadLeavesMostOfTheTimeForTheWork(t *testing.T) {
+	const limit, latency, work = 250 * time.Millisecond, 50 * time.Millisecond, 160 * time.Millisecond
+	const length = 3 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		w := &window{size: windowSize{calls: maxActiveCalls}}
+		var inTime atomic.Int64
+		var calls sync.WaitGroup
+		for began := time.Now(); time.Since(began) < length; time.Sleep(latency / maxActiveCalls / 2) {
+			calls.Go(func() {
+				deadline := time.Now().Add(limit)
+				if w.enter(t.Context(), t.Context(), nil, deadline) != nil {
+					return
+				}
+				time.Sleep(latency)
+				w.answered(latency, limit)
+				if w.leave(); time.Until(deadline) > work {
+					inTime.Add(1)
+				}
+			})
+		}
+		calls.Wait()
+		if capacity := int64(length / latency * maxActiveCalls); inTime.Load() < capacity*8/10 {
+			t.Errorf("%d of %d calls are in time", inTime.Load(), capacity)
+		}
+		if w.size.isOverloaded(time.Now().Add(shedMemory)) {
+			t.Error("the next burst does not get the long queue")
+		}
+	})
+}
+
 func TestAStallLeavesRoomForTheRecentRate(t *testing.T) {
 	const limit, perPeriod = 250 * time.Millisecond, 200
 	now := time.Now()

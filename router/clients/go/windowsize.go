@@ -14,6 +14,9 @@ const (
 	sizePeriod = 100 * time.Millisecond
 	// rateMemory is the time over which the rate of answers is averaged.
 	rateMemory = time.Second
+	// With fewer answers than this for each refusal, the overload counts as lasting for shedMemory.
+	answersPerRefusal = 8
+	shedMemory        = time.Second
 )
 
 // A windowSize shrinks while most answers take more than a quarter of their calls' time, and grows otherwise. The rest of
@@ -29,11 +32,13 @@ type windowSize struct {
 	limit time.Duration
 	// answers counts all answers, with weights that fall with their age.
 	answers float64
+	// shedsUntil lies in the future while many calls are refused.
+	shedsUntil time.Time
 
 	// These fields are about the period since the last change.
-	since              time.Time
-	fast, slow, missed int
-	least              time.Duration // the lowest latency
+	since                       time.Time
+	fast, slow, missed, refused int
+	least                       time.Duration // the lowest latency
 }
 
 func (s *windowSize) answered(latency, limit time.Duration) {
@@ -67,5 +72,13 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 		floor := int(s.answers / rateMemory.Seconds() * (s.limit / 4).Seconds()) // by Little's law
 		s.calls = max(min(s.calls, inFlight)*2/3, min(floor, s.calls), minActiveCalls)
 	}
-	s.since, s.fast, s.slow, s.missed = now, 0, 0, 0
+	if s.refused*answersPerRefusal > s.fast+s.slow {
+		s.shedsUntil = now.Add(shedMemory)
+	}
+	s.since, s.fast, s.slow, s.missed, s.refused = now, 0, 0, 0, 0
+}
+
+// isOverloaded reports whether a queue is a lasting backlog, and no longer a burst.
+func (s *windowSize) isOverloaded(now time.Time) bool {
+	return s.calls < maxActiveCalls || now.Before(s.shedsUntil)
 }
