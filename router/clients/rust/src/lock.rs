@@ -185,8 +185,8 @@ impl<'a> Lock<'a> {
         let wait = Wait::begin(self.name);
         let result = match (window::admit(owner.client().router(), self.wait).await, owner) {
             (Err(refusal), _) => Err(refusal),
-            (Ok(()), Owner::Session(session)) => self.acquire_in(session, None).await,
-            // Boxed, so that the future does not hold a second copy of the request.
+            // Boxed, so that a caller's task stays small, and a refused acquire has no large future to copy.
+            (Ok(()), Owner::Session(session)) => Box::pin(self.acquire_in(session, None)).await,
             (Ok(()), Owner::Pool(client)) => Box::pin(self.acquire_in_pool(client)).await,
         };
         wait.end(result.is_ok());

@@ -34,7 +34,8 @@ impl Lock<'_> {
         let (client, began) = (self.owner.client(), Instant::now());
         let guard = self.acquire().await?;
         let sequel = Sequel::new(client.router(), began);
-        let result = run(guard, work).await;
+        // Boxed like the acquire, which keeps a refusal cheap.
+        let result = Box::pin(run(guard, work)).await;
         sequel.end();
         result
     }

@@ -7,7 +7,8 @@
 //! If that queue is long, [`admit`] refuses the acquires with a short wait, before they have cost anything.
 //!
 //! # Promises
-//! 1. There is no window unless callers give up *and* answers are slow. Giving up on a busy lock throttles nobody.
+//! 1. There is no window unless answers are slow *and* callers give up or have short waits. Giving up on a busy lock
+//!    throttles nobody.
 //! 2. A request leaves the window after the callers' patience, so one that waits for its lock holds up no others.
 //! 3. A request that has waited for twice that patience goes first, so a patient caller does not starve.
 
@@ -43,6 +44,10 @@ const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// The queue for such callers, as a share of the window. Each round of answers that it takes is lost to their work.
 const QUEUE_SHARE: f64 = 0.125;
 const MIN_SIZE: f64 = 32.0;
+/// If two round trips at the smallest size are slow, the cause is no queue: the cluster itself has become slower.
+const FUTILE_ANSWERS: u32 = 2 * MIN_SIZE as u32;
+/// With fewer requests in flight, a slow answer is more likely due to the cluster's disk than to this client's load.
+const MIN_BACKLOG: f64 = 256.0;
 /// The change of the size for each answer. In one round trip, the window grows by a quarter or shrinks by half.
 const GROWTH: f64 = 0.25;
 const SHRINKAGE: f64 = 0.5;
@@ -54,10 +59,8 @@ const KEPT_RATE: f64 = 0.8;
 pub(crate) struct Window {
     /// The latency of the last answer in microseconds, without its wait for the lock.
     latency_us: AtomicU64,
-    /// The lowest of those latencies. No window is small enough to beat it.
+    /// The lowest of those latencies since the cluster last became slower. No window is small enough to beat it.
     fastest_us: AtomicU64,
-    /// How long the last admitted acquire has waited for its runtime, in microseconds.
-    lag_us: AtomicU64,
     /// The requests since the last answer that were dropped too early to show a patience.
     early_drops: AtomicU64,
     answers: PeakRate,
@@ -71,7 +74,6 @@ impl Default for Window {
         Window {
             latency_us: 0.into(),
             fastest_us: u64::MAX.into(),
-            lag_us: 0.into(),
             early_drops: 0.into(),
             answers: PeakRate::new(Instant::now()),
             is_limited: false.into(),
@@ -85,10 +87,10 @@ impl Window {
         Duration::from_micros(self.latency_us.load(Relaxed))
     }
 
-    /// Returns the time in which an answer should come. A busy runtime also delays a call before it is sent.
+    /// Returns the time in which an answer should come.
     fn target(&self, patience: Duration) -> Duration {
         let fastest = Duration::from_micros(self.fastest_us.load(Relaxed)).min(patience);
-        (patience / 3).max(2 * fastest).saturating_sub(Duration::from_micros(self.lag_us.load(Relaxed)))
+        (patience / 3).max(2 * fastest)
     }
 
     /// Returns the size at which most of the peak rate is answered within the target, by Little's law.
@@ -96,11 +98,24 @@ impl Window {
         (KEPT_RATE * self.answers.events_in(self.target(patience), now)).max(MIN_SIZE)
     }
 
-    /// Begins or prolongs the limit, because a caller with this patience has given up.
+    /// Begins the limit if an answer shows a backlog that callers with this `wait` cannot afford. When the first of them
+    /// gives up, that backlog is twice as long, and all of it must be cancelled.
+    fn limit_if_backlogged(&self, wait: Duration, latency: Duration, now: Instant) {
+        let patience = wait.max(USUAL_PATIENCE);
+        if is_short(wait)
+            && latency > self.target(patience)
+            && !self.is_limited.load(Relaxed)
+            && self.answers.events_in(latency, now) > MIN_BACKLOG
+        {
+            self.limit(patience, false);
+        }
+    }
+
+    /// Begins or prolongs the limit for callers with this patience.
     fn limit(&self, patience: Duration, shrinks: bool) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let (size, until) = (self.floor(patience, now), now + LINGER);
-        let limit = state.limit.get_or_insert(Limit { size, patience, until });
+        let limit = state.limit.get_or_insert(Limit { size, patience, until, futile: 0 });
         // A caller that has started late seems less patient than it is, so the estimate falls only slowly.
         (limit.patience, limit.until) = (patience.max(limit.patience.mul_f64(PATIENCE_DECAY)), until);
         if shrinks {
@@ -122,6 +137,8 @@ struct Limit {
     size: f64,
     patience: Duration,
     until: Instant,
+    /// The slow answers in a row at the smallest size.
+    futile: u32,
 }
 
 impl Limit {
@@ -156,25 +173,24 @@ impl State {
     }
 }
 
+fn is_short(wait: Duration) -> bool {
+    !wait.is_zero() && wait <= SHORT_WAIT
+}
+
 /// Refuses an acquire with this `wait` if it would only queue until its caller gives up.
 pub(crate) async fn admit(router: &ShardRouter, wait: Duration) -> Result<(), LockError> {
     if !router.window.is_limited.load(Relaxed) {
         return Ok(());
     }
-    let began = Instant::now();
-    let unsent = Unsent::new(router, began, || true);
-    let check = || match !wait.is_zero() && wait <= SHORT_WAIT && router.window.state.lock().sheds() {
-        true => Err(Error::Overloaded.into()),
-        false => Ok(()),
-    };
-    let admitted = async {
-        check()?;
-        // A `timeout` polls its future once even after its deadline, which must not cost a request and its cancel.
+    let unsent = Unsent::new(router, Instant::now(), || true);
+    if is_short(wait) && router.window.state.lock().sheds() {
+        return unsent.end(Err(Error::Overloaded.into()));
+    }
+    // A `timeout` polls its future once even after its deadline, which must not cost a request and its cancel.
+    if router.window.early_drops.load(Relaxed) > 0 {
         yield_now().await;
-        router.window.lag_us.store(began.elapsed().as_micros() as u64, Relaxed);
-        check()
-    };
-    unsent.end(admitted.await)
+    }
+    unsent.end(Ok(()))
 }
 
 /// One acquire, from its arrival until its answer. Dropping it before [`Ticket::end`] means that its caller has given up.
@@ -266,10 +282,16 @@ impl<'a> Ticket<'a> {
         window.fastest_us.fetch_min(latency_us, Relaxed);
         window.early_drops.store(0, Relaxed);
         window.answers.count(now);
-        if self.patience.is_some() {
+        if self.patience.is_none() {
+            window.limit_if_backlogged(wait, latency, now);
+        } else {
             let state = &mut *window.state.lock();
             let Some(limit) = &mut state.limit else { return };
             let (target, is_full) = (window.target(limit.patience), !state.queue.is_empty());
+            limit.futile = if latency > target && limit.size <= MIN_SIZE { limit.futile + 1 } else { 0 };
+            if limit.futile > FUTILE_ANSWERS {
+                window.fastest_us.store(latency_us, Relaxed);
+            }
             if latency > target {
                 limit.shrink(window.floor(limit.patience, now));
             } else if is_full {

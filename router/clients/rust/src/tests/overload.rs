@@ -21,15 +21,20 @@ const RATE: usize = 1_000;
 
 /// A cluster that grants one lock in each millisecond, in the order of their arrival, and never a lock named `busy…`.
 fn cluster() -> Arc<Fake> {
+    cluster_with(MS, |_| 5 * MS)
+}
+
+/// Such a cluster that needs this time for each lock. An answer then has the `delay` of the lock's name.
+fn cluster_with(service: Duration, delay: fn(&str) -> Duration) -> Arc<Fake> {
     let free_at = Mutex::new(Instant::now());
     Fake::new(map(1, 1), move |node, _, op| match op {
         _ if node != LEADER => refuse(Refusal::NotLeader { hint: Some(LEADER) }),
         Op::Write(Command::Acquire(acquire)) if acquire.key.name.as_str().starts_with("busy") => Reply::Never,
         Op::Write(Command::Acquire(acquire)) => {
             let mut free_at = free_at.lock().expect("no panic");
-            *free_at = Instant::now().max(*free_at) + MS;
+            *free_at = Instant::now().max(*free_at) + service;
             let granted = Response::Outcome(Outcome::Granted(grant(acquire, 1, Millis(0))));
-            Reply::After(*free_at - Instant::now() + 5 * MS, Ok(granted))
+            Reply::After(*free_at - Instant::now() + delay(acquire.key.name.as_str()), Ok(granted))
         }
         _ => healthy(op),
     })
@@ -102,6 +107,47 @@ async fn most_of_the_excess_with_a_short_wait_is_refused_at_once() {
     let refused = results.await.into_iter().filter(|is_refused| *is_refused).count();
     // The window can be fuller at the start of these two seconds than at their end.
     assert!((3 * RATE / 2..=2 * RATE + RATE / 10).contains(&refused), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_waits_begin_the_limit_before_a_caller_gives_up() {
+    let client = cluster_with(MS / 5, |_| MS).client().await;
+    let mut tasks = Vec::new();
+    for number in 0..3_000 {
+        let client = client.clone();
+        tasks
+            .push(tokio::spawn(async move { client.lock(&number.to_string()).wait(DEADLINE).run(async |_| ()).await }));
+        if number % 10 == 0 {
+            sleep(MS).await;
+        }
+    }
+    let results = join_all(tasks).await.into_iter().map(|result| result.expect("no panic"));
+    let refused: Vec<_> = results.enumerate().filter(|(_, result)| *result == Err(Error::Overloaded.into())).collect();
+    // The answers take a third of the wait after about 170 ms.
+    assert!(refused.len() > 200 && refused[0].0 > 1_500, "{} from {:?}", refused.len(), refused.first());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_gives_up_in_its_work_begins_the_limit() {
+    let client = cluster_with(MS, |name| if name == "fast" { MS } else { 100 * MS }).client().await;
+    assert!(is_in_time(client.clone(), "fast".to_owned()).await);
+    let burst = async || {
+        let calls = (0..100).map(|number| is_in_time(client.clone(), number.to_string()));
+        join_all(calls).await.into_iter().filter(|is_in_time| *is_in_time).count()
+    };
+    assert_eq!(burst().await, 100);
+    assert!(timeout(DEADLINE, client.lock("slow").run(async |_| sleep(DEADLINE).await)).await.is_err());
+    assert!(burst().await < 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_window_grows_again_if_the_cluster_is_slow_without_a_queue() {
+    let client = cluster_with(Duration::ZERO, |name| if name == "fast" { MS } else { 100 * MS }).client().await;
+    assert!(is_in_time(client.clone(), "fast".to_owned()).await);
+    assert!(timeout(DEADLINE, client.lock("slow").run(async |_| sleep(DEADLINE).await)).await.is_err());
+    let results = twice_the_rate(|name| is_in_time(client.clone(), name)).await;
+    let in_time = results.into_iter().filter(|is_in_time| *is_in_time).count();
+    assert!(in_time >= 4 * RATE * 9 / 10, "{in_time}");
 }
 
 #[tokio::test(start_paused = true)]
