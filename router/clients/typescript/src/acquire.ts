@@ -57,7 +57,7 @@ export function notGranted(wait: number, message: string): WardlockError {
 export function admit({ transport }: Pool, name: string, { signal, wait }: WaitOptions): number {
   const time = now();
   const patience = transport.patience.of(time, signal, wait || undefined);
-  if (wait === 0 || signal?.aborted || !transport.isShedding(time, signal, patience)) return patience;
+  if (wait === 0 || signal?.aborted || transport.expectWait(time, signal, patience)) return patience;
   transport.reportFailure();
   transport.report?.({ kind: "waited", name, duration: 0, acquired: false }, captureContext());
   throw overloadError();

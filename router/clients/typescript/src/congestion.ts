@@ -5,8 +5,8 @@
  * queue, the work and the release. If the patience is unknown, the client learns it from the calls that are aborted, and
  * the window shrinks until the cluster answers in half of it. The excess stays in the process, where it costs little.
  *
- * Unless the process is busy, the window keeps room for the recent rate of answers. A stall makes a whole window of them
- * late, and without this floor the cluster would be half idle afterwards.
+ * The window keeps room for the recent rate of answers. A stall makes a whole window of them late, and without this
+ * floor the cluster would be half idle afterwards.
  *
  * @module
  */
@@ -33,7 +33,6 @@ export class Congestion {
   latency = 0;
   /** The time that the latest caller probably has. */
   patience = Number.POSITIVE_INFINITY;
-  isProcessBusy = false;
   readonly #maxBytes: number;
   #bytes: number;
   /** The latency without a queue. A distant or slow cluster needs more calls in flight, not fewer. */
@@ -107,7 +106,7 @@ export class Congestion {
   #resize(change: number): void {
     const patience = Math.min(this.patience, this.#abortedAfter || Number.POSITIVE_INFINITY);
     // By Little's law, the answers take a quarter of the patience at this size.
-    const floor = this.isProcessBusy || !Number.isFinite(patience) ? 0 : (this.#answered * patience) / RATE_MEMORY / 4;
+    const floor = Number.isFinite(patience) ? (this.#answered * patience) / RATE_MEMORY / 4 : 0;
     this.#bytes = Math.min(Math.max(this.#bytes + change, floor, MIN_BYTES), this.#maxBytes);
   }
 }

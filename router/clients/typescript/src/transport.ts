@@ -192,9 +192,9 @@ export class Transport {
     this.#link.reportFailure();
   }
 
-  /** Whether a waiting acquire would be refused. */
-  isShedding(time: number, signal: AbortSignal | undefined, patience: number): boolean {
-    return this.#waits.isShedding(time, signal, patience);
+  /** Announces a waiting acquire, and returns false if it would be refused. */
+  expectWait(time: number, signal: AbortSignal | undefined, patience: number): boolean {
+    return this.#waits.expect(time, signal, patience);
   }
 
   throwIfClosed(): void {

@@ -1,6 +1,5 @@
 import { BusySet } from "./busy-map.js";
 import { Congestion } from "./congestion.js";
-import { isProcessBusy } from "./cpu.js";
 import { Queue } from "./queue.js";
 import { now, sleep } from "./time.js";
 
@@ -12,6 +11,8 @@ const MAX_HOLD = 200;
 const MIN_BACKLOG_AGE = 25;
 /** Refusals keep the queue short, so it counts as a backlog for this much longer. */
 const BACKLOG_MEMORY = 500;
+/** The share of its caller's time that a call may spend in a backlog. */
+const QUEUE_SHARE = 0.125;
 
 interface Windowed {
   readonly request: { readonly signal?: AbortSignal };
@@ -50,6 +51,10 @@ export class Window<Call extends Windowed> {
   #bytes = 0;
   /** The bytes in flight after the latest admission. The answers of one message do not lower it. */
   #peakBytes = 0;
+  /** The size of the latest admitted call. */
+  #callBytes = 1;
+  /** A process that is behind starts thousands of calls before the first of them reaches the queue. */
+  #expected = 0;
   #turns = 0;
   #backlogAt = Number.NEGATIVE_INFINITY;
   #lastAborted: AbortSignal | undefined;
@@ -62,16 +67,16 @@ export class Window<Call extends Windowed> {
     this.#probe = probe;
   }
 
-  /** Whether a further call would only queue until its caller gives up. */
-  isShedding(time: number, signal: AbortSignal | undefined, patience: number): boolean {
-    const oldest = this.#queue.first;
-    if (!oldest) return false;
-    if (signal && this.#congestion.isHeavy(time) && this.#queue.size > this.#counted.size) return true;
-    // The patience is only an estimate, so it never refuses a part of a burst.
-    if (time - this.#backlogAt > BACKLOG_MEMORY) return false;
-    const rounds = (this.#queue.size * oldest.bytes) / this.#congestion.size(time);
-    // A slow cluster needs most of the caller's time. A busy process needs a queue that bridges its own pauses.
-    return rounds * this.#congestion.latency > patience / (this.#congestion.isProcessBusy ? 5 : 10);
+  /** Announces a call that is yet to be prepared. Returns false if it would only queue until its caller gives up. */
+  expect(time: number, signal: AbortSignal | undefined, patience: number): boolean {
+    if (!this.#congestion.isHeavy(time) && !this.#hasBacklog(time)) return true;
+    if (this.#isShedding(time, signal, patience, this.#queue.size + this.#expected)) return false;
+    if (this.#expected++ === 0) {
+      void Promise.resolve().then(() => {
+        this.#expected = 0;
+      });
+    }
+    return true;
   }
 
   add(call: Call): void {
@@ -103,7 +108,6 @@ export class Window<Call extends Windowed> {
     const time = now();
     const oldest = this.#queue.first;
     if (oldest && this.#timeInQueue(oldest, time) > MIN_BACKLOG_AGE) this.#backlogAt = time;
-    this.#congestion.isProcessBusy = isProcessBusy(time);
     this.#congestion.onAnswer({ latency, bytes: call.bytes, inFlight: this.#peakBytes }, time);
   }
 
@@ -117,8 +121,21 @@ export class Window<Call extends Windowed> {
     this.#congestion.onAbort({ age, bytes: call.bytes, wasSent: !call.leaveQueue }, time);
   }
 
+  #hasBacklog(time: number): boolean {
+    return time - this.#backlogAt <= BACKLOG_MEMORY;
+  }
+
+  /** Whether a call with this many unsent ones ahead of it would queue for too long. */
+  #isShedding(time: number, signal: AbortSignal | undefined, patience: number, ahead: number): boolean {
+    const size = this.#congestion.size(time);
+    const rounds = (ahead * this.#callBytes - Math.max(size - this.#bytes, 0)) / size;
+    if (signal && this.#congestion.isHeavy(time) && rounds > 1) return true;
+    // The patience is only an estimate, so it never refuses a part of a burst.
+    return this.#hasBacklog(time) && rounds * this.#congestion.latency > patience * QUEUE_SHARE;
+  }
+
   #isHopeless({ request, startedAt, limit, patience }: Call, oldest: Call): boolean {
-    if (this.isShedding(startedAt, request.signal, patience)) return true;
+    if (this.#isShedding(startedAt, request.signal, patience, this.#queue.size)) return true;
     return !this.#congestion.isActive(startedAt) && this.#timeInQueue(oldest, startedAt) > limit / 4;
   }
 
@@ -130,6 +147,7 @@ export class Window<Call extends Windowed> {
     this.#counted.add(call);
     this.#bytes += call.bytes;
     this.#peakBytes = this.#bytes;
+    this.#callBytes = call.bytes;
     this.#outlet.start(call);
   }
 
