@@ -147,9 +147,15 @@ async def measure(callers: str, deadline: float, duration: float, load: float) -
     late_shares: list[float] = []
     all_held = 0
     async with wardlock.Client() as client:
-        # These callers give the client no short deadline, so it refuses nothing.
-        best = max([await Round(client, callers, 60).repeat(each, duration, deadline) for each in CONCURRENCIES])
+
+        async def rate_of(count: int) -> float:
+            # These callers give the client no short deadline, so it refuses nothing.
+            return await Round(client, callers, 60).repeat(count, duration, deadline)
+
+        _, best_count = max([(await rate_of(count), count) for count in CONCURRENCIES])
         for _ in range(OVERLOADS):
+            # The machine's speed drifts, so each overload has a best rate of its own.
+            best = await rate_of(best_count)
             calls = Round(client, callers, deadline)
             await calls.offer(load * best, duration)
             await asyncio.sleep(1)

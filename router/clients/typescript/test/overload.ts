@@ -91,6 +91,10 @@ async function measure(title: string, run: (round: Round) => Promise<void>): Pro
   return round;
 }
 
+async function rateOf(callers: number): Promise<number> {
+  return (await measure(`${callers} callers`, (round) => round.loop(callers, duration))).rate;
+}
+
 function median(figures: number[]): number {
   return figures.toSorted((a, b) => a - b)[figures.length >> 1] ?? Number.NaN;
 }
@@ -98,18 +102,24 @@ function median(figures: number[]): number {
 console.log(`\
 | load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |
 |---|---|---|---|---|---|---|---|`);
-let best = 0;
+let [bestCallers, bestRate] = [0, 0];
 for (const callers of CALLER_COUNTS) {
-  best = Math.max(best, (await measure(`${callers} callers`, (round) => round.loop(callers, duration))).rate);
+  const rate = await rateOf(callers);
+  if (rate > bestRate) [bestCallers, bestRate] = [callers, rate];
 }
-assert(best > 0, "no call succeeds in time");
-// The signals of those callers must not fire during the overload.
-await sleep(10 * deadline);
 const overloads: Round[] = [];
+const shares: number[] = [];
 while (overloads.length < OVERLOADS) {
-  overloads.push(await measure(`${Math.round(load * best)} calls/s`, (round) => round.offer(load * best, duration)));
+  // The machine's speed drifts, so each overload has a best rate of its own.
+  const best = await rateOf(bestCallers);
+  assert(best > 0, "no call succeeds in time");
+  // The signals of those callers must not fire during the overload.
+  await sleep(10 * deadline);
+  const overload = await measure(`${Math.round(load * best)} calls/s`, (round) => round.offer(load * best, duration));
+  overloads.push(overload);
+  shares.push(overload.rate / best);
 }
-const share = median(overloads.map(({ rate }) => rate / best));
+const share = median(shares);
 const lateShare = median(overloads.map(({ late, started }) => late / started));
 const isClean = overloads.every(({ held }) => held === 0);
 console.log(`\nat ${load} times the best rate, ${Math.round(100 * share)} % of it succeeds in time`);

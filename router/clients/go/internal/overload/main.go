@@ -66,16 +66,23 @@ func main() {
 	}
 	fmt.Println("| load | in time/s | refused early | other failures | over 100 ms late | held afterwards | client MB | client CPU |")
 	fmt.Println("|---|---|---|---|---|---|---|---|")
-	var best float64
-	for _, callers := range callerCounts {
-		best = max(best, measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(callers, *duration) }).rate)
+	loop := func(callers int) float64 {
+		return measure(client, fmt.Sprint(callers, " callers"), func(r *round) { r.loop(callers, *duration) }).rate
 	}
-	if best == 0 {
-		log.Fatal("no call succeeds in time")
+	bestCallers, bestRate := 0, 0.0
+	for _, callers := range callerCounts {
+		if rate := loop(callers); rate > bestRate {
+			bestCallers, bestRate = callers, rate
+		}
 	}
 	var shares, lateShares []float64
-	offered, held := *load*best, 0
+	held := 0
 	for range overloads {
+		best := loop(bestCallers) // the machine's speed drifts, so each overload has a best rate of its own
+		if best == 0 {
+			log.Fatal("no call succeeds in time")
+		}
+		offered := *load * best
 		overload := measure(client, fmt.Sprintf("%.0f calls/s", offered), func(r *round) { r.offer(offered, *duration) })
 		shares = append(shares, overload.rate/best)
 		lateShares = append(lateShares, float64(overload.late.Load())/float64(overload.started.Load()))

@@ -51,15 +51,22 @@ async fn main() -> Result<()> {
     let client = Client::at(&env::var("WARDLOCK_SERVER").context("WARDLOCK_SERVER")?, None).await?;
 
     println!("| load | in time/s | failed | over 100 ms late | held afterwards |\n|---|---|---|---|---|");
-    let mut best = 0.0_f64;
+    let in_loops = async |callers| {
+        measure(&client, deadline, &format!("{callers} callers"), async |round| round.call_in_loops(callers)).await
+    };
+    let (mut best_callers, mut best_rate) = (0, 0.0);
     for callers in CALLERS {
-        let title = format!("{callers} callers");
-        best = best.max(measure(&client, deadline, &title, async |round| round.call_in_loops(callers)).await?.rate);
+        let rate = in_loops(callers).await?.rate;
+        if rate > best_rate {
+            (best_callers, best_rate) = (callers, rate);
+        }
     }
-    ensure!(best > 0.0, "no call succeeds in time");
-    let (offered, title) = (load * best, format!("{:.0} calls/s", load * best));
     let (mut shares, mut late_shares, mut held) = (Vec::new(), Vec::new(), 0);
     for _ in 0..OVERLOADS {
+        // The machine's speed drifts, so each overload has a best rate of its own.
+        let best = in_loops(best_callers).await?.rate;
+        ensure!(best > 0.0, "no call succeeds in time");
+        let (offered, title) = (load * best, format!("{:.0} calls/s", load * best));
         let overload = measure(&client, deadline, &title, async |round| round.offer(offered).await).await?;
         shares.push(overload.rate / best);
         late_shares.push(overload.late_share);
@@ -102,13 +109,13 @@ async fn measure(
 }
 
 impl Round {
-    /// Starts callers that make one call after the other.
+    /// Starts callers that make one call after the other. Their waits are too long to cause refusals.
     fn call_in_loops(self: &Arc<Self>, callers: usize) {
         let end = Instant::now() + DURATION;
         for round in std::iter::repeat_n(Arc::clone(self), callers) {
             self.calls.spawn(async move {
                 while Instant::now() < end {
-                    if !round.call(Instant::now()).await {
+                    if !round.call(Instant::now(), DURATION).await {
                         // A caller that is refused at once would otherwise spin.
                         sleep(round.deadline).await;
                     }
@@ -125,16 +132,16 @@ impl Round {
             if Instant::now() < arrival {
                 sleep_until(arrival).await;
             }
-            self.calls.spawn(async move { round.call(arrival).await });
+            self.calls.spawn(async move { round.call(arrival, round.deadline).await });
         }
     }
 
     /// Returns whether the call has succeeded in time.
-    async fn call(&self, arrival: Instant) -> bool {
+    async fn call(&self, arrival: Instant, wait: Duration) -> bool {
         let (name, due) = (format!("overload/{}", self.started.fetch_add(1, Relaxed)), arrival + self.deadline);
         // A call cannot return before it has begun.
         let earliest_end = due.max(Instant::now());
-        let locked = timeout_at(due, self.client.lock(&name).wait(self.deadline).run(async |_| ())).await;
+        let locked = timeout_at(due, self.client.lock(&name).wait(wait).run(async |_| ())).await;
         let is_in_time = matches!(locked, Ok(Ok(()))) && Instant::now() <= due;
         self.in_time.fetch_add(is_in_time.into(), Relaxed);
         self.late.fetch_add((earliest_end.elapsed() > MAX_DELAY).into(), Relaxed);

@@ -5,6 +5,7 @@ import io.wardlock.Wardlock;
 import io.wardlock.overload.Round.Limit;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 
@@ -29,7 +30,6 @@ public final class Main {
     private final Wardlock client;
     private final Duration deadline;
     private final Duration duration;
-    private double best;
     /** Whether few calls were late in each overload, and none has left a lock. */
     private boolean isClean = true;
 
@@ -58,20 +58,22 @@ public final class Main {
         System.out.println("| load | offered/s | in time/s | refused early | other failures | over 100 ms late"
                 + " | held afterwards |");
         System.out.println("|---|---|---|---|---|---|---|");
-        findBestRate();
+        int callers = findBestCallers();
         double share = 1;
         for (var limit : LIMITS) {
-            share = Math.min(share, overload(limit, times));
+            share = Math.min(share, overload(limit, callers, times));
         }
         System.out.printf("%nat %d times the best rate, %.0f %% of it succeeds in time%n", times, 100 * share);
         return isClean && share >= MIN_SHARE;
     }
 
     /** Returns the share of the best rate that succeeds in time. */
-    private double overload(Limit limit, int times) throws InterruptedException {
+    private double overload(Limit limit, int callers, int times) throws InterruptedException {
         var shares = new double[OVERLOADS];
         var lateShares = new double[OVERLOADS];
         for (int i = 0; i < OVERLOADS; i++) {
+            // The machine's speed drifts, so each overload has a best rate of its own.
+            double best = rateOf(callers);
             var round = new Round(client, limit, deadline, duration).offer(times * best);
             Thread.sleep(Duration.ofSeconds(1));
             isClean &= report(limit.name().toLowerCase(Locale.ROOT), round) == 0;
@@ -97,12 +99,15 @@ public final class Main {
         }
     }
 
-    private void findBestRate() {
-        for (int callers : CALLERS) {
-            var round = new Round(client, Limit.NONE, deadline, duration).repeat(callers);
-            report(callers + " callers", round);
-            best = Math.max(best, round.rate());
-        }
+    private int findBestCallers() {
+        var rates = CALLERS.stream().map(this::rateOf).toList();
+        return CALLERS.get(rates.indexOf(Collections.max(rates)));
+    }
+
+    private double rateOf(int callers) {
+        var round = new Round(client, Limit.NONE, deadline, duration).repeat(callers);
+        report(callers + " callers", round);
+        return round.rate();
     }
 
     private static double median(double[] values) {
