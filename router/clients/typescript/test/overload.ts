@@ -13,6 +13,8 @@ const MAX_DELAY = 100;
 const MIN_SHARE = 0.8;
 const MAX_LATE_SHARE = 0.01;
 const OVERLOADS = 3;
+/** For this long after an overload, the client may still refuse calls. */
+const OVERLOAD_MEMORY = 2000;
 /** The best rate is reached with one of these numbers of callers. */
 const CALLER_COUNTS = [128, 256, 384, 512, 1024];
 
@@ -118,6 +120,7 @@ while (overloads.length < OVERLOADS) {
   const overload = await measure(`${Math.round(load * best)} calls/s`, (round) => round.offer(load * best, duration));
   overloads.push(overload);
   shares.push(overload.rate / best);
+  await sleep(OVERLOAD_MEMORY);
 }
 const share = median(shares);
 const lateShare = median(overloads.map(({ late, started }) => late / started));
