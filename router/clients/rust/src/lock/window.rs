@@ -2,7 +2,7 @@
 //!
 //! In such an overload every request would be granted just too late, and then cost a cancel as well. The client cannot see
 //! a caller's `timeout`, so it learns the callers' patience from the age at which they drop their requests. While that
-//! happens and answers are slow, a window limits the acquires in flight, so that they are answered in a third of that time.
+//! happens and answers are slow, a window limits the acquires in flight, so that they are answered in a quarter of that time.
 //! The others queue here, where giving up costs nothing. The newest goes first, because it has the most time left.
 //! If that queue is long, [`admit`] refuses the acquires with a short wait, before they have cost anything.
 //!
@@ -41,8 +41,9 @@ const USUAL_PATIENCE: Duration = Duration::from_millis(250);
 const LINGER: Duration = Duration::from_secs(1);
 /// A wait up to this length shows a caller with a deadline, which prefers a refusal to a long queue.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
-/// The queue for such callers, as a share of the window. Each round of answers that it takes is lost to their work.
-const QUEUE_SHARE: f64 = 0.125;
+/// The queue for such callers, as a share of the window. It refills the window after a batch of answers, but its time is
+/// lost to their work.
+const QUEUE_SHARE: f64 = 0.33;
 const MIN_SIZE: f64 = 32.0;
 /// If two round trips at the smallest size are slow, the cause is no queue: the cluster itself has become slower.
 const FUTILE_ANSWERS: u32 = 2 * MIN_SIZE as u32;
@@ -51,9 +52,6 @@ const MIN_BACKLOG: f64 = 256.0;
 /// The change of the size for each answer. In one round trip, the window grows by a quarter or shrinks by half.
 const GROWTH: f64 = 0.25;
 const SHRINKAGE: f64 = 0.5;
-/// The share of the peak rate that the window keeps possible. A stall or an earlier backlog makes a whole window of answers
-/// late, and without this floor the cluster would be half idle afterwards.
-const KEPT_RATE: f64 = 0.8;
 
 /// The window of one client.
 pub(crate) struct Window {
@@ -90,12 +88,13 @@ impl Window {
     /// Returns the time in which an answer should come.
     fn target(&self, patience: Duration) -> Duration {
         let fastest = Duration::from_micros(self.fastest_us.load(Relaxed)).min(patience);
-        (patience / 3).max(2 * fastest)
+        (patience / 4).max(2 * fastest)
     }
 
-    /// Returns the size at which most of the peak rate is answered within the target, by Little's law.
+    /// Returns the size at which the peak rate is answered within the target, by Little's law. A stall or an earlier
+    /// backlog makes a whole window of answers late, and without this floor the cluster would be half idle afterwards.
     fn floor(&self, patience: Duration, now: Instant) -> f64 {
-        (KEPT_RATE * self.answers.events_in(self.target(patience), now)).max(MIN_SIZE)
+        self.answers.events_in(self.target(patience), now).max(MIN_SIZE)
     }
 
     /// Begins the limit if an answer shows a backlog that callers with this `wait` cannot afford. When the first of them

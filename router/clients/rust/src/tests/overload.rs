@@ -123,8 +123,8 @@ async fn short_waits_begin_the_limit_before_a_caller_gives_up() {
     }
     let results = join_all(tasks).await.into_iter().map(|result| result.expect("no panic"));
     let refused: Vec<_> = results.enumerate().filter(|(_, result)| *result == Err(Error::Overloaded.into())).collect();
-    // The answers take a third of the wait after about 170 ms.
-    assert!(refused.len() > 200 && refused[0].0 > 1_500, "{} from {:?}", refused.len(), refused.first());
+    // Hundreds of requests are in flight, and the answers take a quarter of the wait, after about 150 ms.
+    assert!(refused.len() > 200 && refused[0].0 > 1_200, "{} from {:?}", refused.len(), refused.first());
 }
 
 #[tokio::test(start_paused = true)]
