@@ -2,7 +2,7 @@
 name: wardlock
 
 x-wardlock: &wardlock
-  image: wardlock:0.6.0
+  image: wardlock:0.7.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]

@@ -15,7 +15,7 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: generator
-          image: wardlock:0.6.0
+          image: wardlock:0.7.0
           command: [wardlock-loadtest, run]
           # The rate and the connections of each generator.
           args: [--start-at=START_AT, --protocol=socket, --connections=250, --rate=10000, --duration=60s, --json=-]

@@ -180,7 +180,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: wardlock}
       containers:
         - name: wardlock
-          image: "wardlock:0.6.0"
+          image: "wardlock:0.7.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -289,7 +289,7 @@ kind: Job
 metadata:
   labels:
     app.kubernetes.io/part-of: wardlock
-  name: wardlock-certs-7ebc569b
+  name: wardlock-certs-28d288e4
   namespace: wardlock
 spec:
   backoffLimit: 10
@@ -313,7 +313,7 @@ spec:
       serviceAccountName: wardlock-certs
       containers:
         - name: wardlock
-          image: "wardlock:0.6.0"
+          image: "wardlock:0.7.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -372,7 +372,7 @@ spec:
           serviceAccountName: wardlock-certs
           containers:
             - name: wardlock
-              image: "wardlock:0.6.0"
+              image: "wardlock:0.7.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:

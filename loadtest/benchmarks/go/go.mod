@@ -8,7 +8,7 @@ tool (
 )
 
 require (
-	example.invalid/wardlock/router/clients/go v0.6.0
+	example.invalid/wardlock/router/clients/go v0.7.0
 	go.etcd.io/etcd/client/v3 v3.7.5
 )
 

@@ -4,7 +4,7 @@
 
     <groupId>io.wardlock</groupId>
     <artifactId>wardlock-parent</artifactId>
-    <version>0.6.0</version>
+    <version>0.7.0</version>
     <packaging>pom</packaging>
 
     <name>Wardlock for Java</name>

@@ -3,7 +3,7 @@ module example.invalid/wardlock/router/clients/go/benchmark
 go 1.27.0
 
 require (
-	example.invalid/wardlock/router/clients/go v0.6.0
+	example.invalid/wardlock/router/clients/go v0.7.0
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/redis/go-redis/v9 v9.24.1
 	go.etcd.io/etcd/client/v3 v3.7.5

@@ -3,7 +3,7 @@ module example.invalid/wardlock/router/clients/go/kubelock
 go 1.27.0
 
 require (
-	example.invalid/wardlock/router/clients/go v0.6.0
+	example.invalid/wardlock/router/clients/go v0.7.0
 	k8s.io/apimachinery v0.38.0
 	k8s.io/client-go v0.38.0
 )

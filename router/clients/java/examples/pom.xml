@@ -31,13 +31,13 @@
         <dependency>
             <groupId>io.wardlock</groupId>
             <artifactId>wardlock-client</artifactId>
-            <version>0.6.0</version>
+            <version>0.7.0</version>
         </dependency>
         <!-- For SpringJob -->
         <dependency>
             <groupId>io.wardlock</groupId>
             <artifactId>wardlock-spring-boot</artifactId>
-            <version>0.6.0</version>
+            <version>0.7.0</version>
         </dependency>
         <dependency>
             <groupId>org.springframework.boot</groupId>

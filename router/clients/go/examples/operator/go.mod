@@ -3,8 +3,8 @@ module example.invalid/wardlock/router/clients/go/examples/operator
 go 1.27.0
 
 require (
-	example.invalid/wardlock/router/clients/go v0.6.0
-	example.invalid/wardlock/router/clients/go/kubelock v0.6.0
+	example.invalid/wardlock/router/clients/go v0.7.0
+	example.invalid/wardlock/router/clients/go/kubelock v0.7.0
 	k8s.io/client-go v0.38.0
 	sigs.k8s.io/controller-runtime v0.25.3
 )

@@ -3,7 +3,7 @@ module example.invalid/wardlock/router/clients/go/examples/otel
 go 1.27.0
 
 require (
-	example.invalid/wardlock/router/clients/go v0.6.0
+	example.invalid/wardlock/router/clients/go v0.7.0
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk/metric v1.48.0

@@ -48,7 +48,7 @@ from ._types import Event, Health, Holder, Instance, Kind, Leader, Mode
 from ._values import Entry
 from ._watch import Watch
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "AuthError",

@@ -24,7 +24,7 @@ final class WardlockLibrary implements Library {
 
     @Override
     public String name() {
-        return "wardlock-client 0.6.0";
+        return "wardlock-client 0.7.0";
     }
 
     @Override
