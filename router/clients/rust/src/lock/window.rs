@@ -57,8 +57,8 @@ const SHRINKAGE: f64 = 0.5;
 pub(crate) struct Window {
     /// The latency of the last answer in microseconds, without its wait for the lock.
     latency_us: AtomicU64,
-    /// The lowest of those latencies since the cluster last became slower. No window is small enough to beat it.
-    fastest_us: AtomicU64,
+    /// The lowest target that a window can reach: twice the lowest of those latencies, unless the cluster has become slower.
+    least_target_us: AtomicU64,
     /// The requests since the last answer that were dropped too early to show a patience.
     early_drops: AtomicU64,
     answers: PeakRate,
@@ -71,7 +71,7 @@ impl Default for Window {
     fn default() -> Window {
         Window {
             latency_us: 0.into(),
-            fastest_us: u64::MAX.into(),
+            least_target_us: u64::MAX.into(),
             early_drops: 0.into(),
             answers: PeakRate::new(Instant::now()),
             is_limited: false.into(),
@@ -87,8 +87,7 @@ impl Window {
 
     /// Returns the time in which an answer should come.
     fn target(&self, patience: Duration) -> Duration {
-        let fastest = Duration::from_micros(self.fastest_us.load(Relaxed)).min(patience);
-        (patience / 4).max(2 * fastest)
+        Duration::from_micros(self.least_target_us.load(Relaxed)).clamp(patience / 4, 2 * patience)
     }
 
     /// Returns the size at which the peak rate is answered within the target, by Little's law. A stall or an earlier
@@ -278,7 +277,7 @@ impl<'a> Ticket<'a> {
         let latency = self.sent.map_or(Duration::ZERO, |sent| now - sent).saturating_sub(waited);
         let latency_us = latency.as_micros() as u64;
         window.latency_us.store(latency_us, Relaxed);
-        window.fastest_us.fetch_min(latency_us, Relaxed);
+        window.least_target_us.fetch_min(2 * latency_us, Relaxed);
         window.early_drops.store(0, Relaxed);
         window.answers.count(now);
         if self.patience.is_none() {
@@ -289,7 +288,8 @@ impl<'a> Ticket<'a> {
             let (target, is_full) = (window.target(limit.patience), !state.queue.is_empty());
             limit.futile = if latency > target && limit.size <= MIN_SIZE { limit.futile + 1 } else { 0 };
             if limit.futile > FUTILE_ANSWERS {
-                window.fastest_us.store(latency_us, Relaxed);
+                // The margin is small, because the cause may be other work that soon ends, such as a backlog of cancels.
+                window.least_target_us.store(latency_us + latency_us / 4, Relaxed);
             }
             if latency > target {
                 limit.shrink(window.floor(limit.patience, now));
