@@ -26,6 +26,11 @@ export function onAbort(signal: AbortSignal | undefined, listener: (reason: unkn
   };
 }
 
+/** Tells whether several calls listen to a signal. */
+export function isShared(signal: AbortSignal): boolean {
+  return (listeners.get(signal)?.size ?? 0) > 1;
+}
+
 function notify(this: AbortSignal): void {
   for (const listener of listeners.get(this) ?? []) listener(this.reason);
 }

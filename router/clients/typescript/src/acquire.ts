@@ -1,12 +1,12 @@
 import { within } from "./abort.js";
 import { type AcquireState, type CallOptions, MIN_STALL, type Reply } from "./call.js";
-import { findError, hasCode, WardlockError } from "./errors.js";
+import { findError, hasCode, overloadError, WardlockError } from "./errors.js";
 import { captureContext } from "./events.js";
 import { type Guard, PERSISTENT } from "./guard.js";
 import { checkNotHeld, type Hold } from "./holds.js";
 import type { Demand, Pool, Slot } from "./pool.js";
 import { checkDuration, duration, now } from "./time.js";
-import { GIVE_UP, overloadError } from "./transport.js";
+import { GIVE_UP } from "./transport.js";
 
 /** @internal The longest wait of one request. It is below the limits of the API and of `setTimeout`. */
 export const MAX_WAIT = 24 * 24 * 3600 * 1000;
@@ -57,7 +57,7 @@ export function notGranted(wait: number, message: string): WardlockError {
 export function admit({ transport }: Pool, name: string, { signal, wait }: WaitOptions): number {
   const time = now();
   const patience = transport.patience.of(time, signal, wait || undefined);
-  if (wait === 0 || signal?.aborted || transport.expectWait(time, signal, patience)) return patience;
+  if (wait === 0 || signal?.aborted || !transport.intake.refuses(time, signal, patience)) return patience;
   transport.reportFailure();
   transport.report?.({ kind: "waited", name, duration: 0, acquired: false }, captureContext());
   throw overloadError();
@@ -81,10 +81,13 @@ export async function acquire<Grant, G extends Guard>(
   const timeLeft = () => Math.max(waitLeft() + grace, 0);
   const state: AcquireState = { wait, patience: claim.patience, mayBeApplied: false, isCounted: false };
   /** This is unset while the acquire queues for its names. */
-  let reservedAt: number | undefined;
+  let reservedAt: number | undefined = start;
   let guard: G | undefined;
   try {
     if (wait > 0) checkNotHeld(pool, claim.holds);
+    // The intake knows no priorities.
+    const turn = wait > 0 && (claim.priority ?? 0) <= 0 && pool.transport.intake.enter(start, signal, claim.patience);
+    if (turn) await turn;
     while (!guard) {
       const outlastsRequest = waitLeft() === MAX_WAIT;
       reservedAt = undefined;

@@ -16,6 +16,8 @@ const GATEWAY_TIMEOUT = 5000;
 const MIN_GATEWAY_TIMEOUT = 100;
 /** A caller that has had no service for this long, and then aborts, has met an outage or an overload. */
 export const MIN_STALL = 100;
+/** The gateway counts this for each call beside its size, and allows 64 MiB on a socket. */
+export const CALL_OVERHEAD_BYTES = 4096;
 
 export type Method = "GET" | "POST" | "PUT" | "DELETE";
 

@@ -107,3 +107,12 @@ export function messageOf(error: unknown): string {
   const { message } = Object(error);
   return typeof message === "string" ? message.trim() : format("%s", error);
 }
+
+/** @internal The error has no stack trace, which would take most of the time of a refusal, and would show no caller. */
+export function overloadError(): WardlockError {
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", 0);
+  const error = new WardlockError("unavailable", "the client is overloaded, and did not send the call");
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  return error;
+}

@@ -23,9 +23,10 @@ interface Sample {
 }
 
 export class Patience {
+  /** The time after which the recent signals have timed out, or infinity. */
+  estimate = Number.POSITIVE_INFINITY;
   #samples: Sample[] = [];
   #sampledAt = Number.NEGATIVE_INFINITY;
-  #estimate = Number.POSITIVE_INFINITY;
   #lastSignal: AbortSignal | undefined;
 
   /** Returns the time that the caller of a new call probably has, or infinity. */
@@ -40,7 +41,7 @@ export class Patience {
     if (signal === this.#lastSignal) return Number.POSITIVE_INFINITY;
     this.#lastSignal = signal;
     if (time - this.#sampledAt >= INTERVAL) this.#sample(time, signal);
-    return this.#estimate;
+    return this.estimate;
   }
 
   #sample(time: number, signal: AbortSignal): void {
@@ -53,7 +54,7 @@ export class Patience {
       if (sample.signal.reason?.name === "TimeoutError") sample.timedOutAfter ??= age;
     }
     this.#sampledAt = time;
-    this.#estimate = estimate(this.#samples);
+    this.estimate = estimate(this.#samples);
     this.#samples.push({ signal, takenAt: time });
   }
 }

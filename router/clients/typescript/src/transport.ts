@@ -14,6 +14,7 @@ import { randomUUID } from "node:crypto";
 import { onAbort } from "./abort.js";
 import { BusySet } from "./busy-map.js";
 import {
+  CALL_OVERHEAD_BYTES,
   type Call,
   type CallOptions,
   isLate,
@@ -29,7 +30,8 @@ import {
 } from "./call.js";
 import type { Answer } from "./connection.js";
 import type { Ending } from "./ending.js";
-import { fromProblem, messageOf, type Problem, WardlockError } from "./errors.js";
+import { fromProblem, messageOf, overloadError, type Problem, WardlockError } from "./errors.js";
+import { Intake } from "./intake.js";
 import { Link } from "./link.js";
 import { Patience } from "./patience.js";
 import type { Settings } from "./settings.js";
@@ -44,8 +46,6 @@ export const DEFAULT_TIMEOUT = 30_000;
 const RETRY_BURST = 10_000;
 const RETRY_INTERVAL = 5;
 const MAX_CALL_BYTES = 5 * 2 ** 20 - 64;
-/** The gateway counts this for each call beside its size, and allows 64 MiB on a socket. */
-const CALL_OVERHEAD_BYTES = 4096;
 const MAX_SHORT_BYTES = 6 * 2 ** 20;
 const MAX_WAITING_BYTES = 32 * 2 ** 20;
 /** About 250 waits, and as many releases and cancels, are sent ahead of the cluster's answers. */
@@ -66,6 +66,7 @@ export class Transport {
   };
   readonly #shortCalls = new Window(MAX_SHORT_BYTES, this.#outlet);
   readonly #waits = new Window(MAX_BURST_BYTES, this.#outlet, this.#probe.bind(this));
+  readonly intake = new Intake(this.#waits, this.patience);
   readonly #cleanups = new Window(MAX_BURST_BYTES, this.#outlet, this.#probe.bind(this));
   /** Cancels pile up for a shard that is down, and must not hold up the releases for the others. */
   readonly #cancels = new Window(MAX_BURST_BYTES, this.#outlet, this.#probe.bind(this));
@@ -190,11 +191,6 @@ export class Transport {
   /** Tells a gateway of an acquire that has failed without its knowledge. */
   reportFailure(): void {
     this.#link.reportFailure();
-  }
-
-  /** Announces a waiting acquire, and returns false if it would be refused. */
-  expectWait(time: number, signal: AbortSignal | undefined, patience: number): boolean {
-    return this.#waits.expect(time, signal, patience);
   }
 
   throwIfClosed(): void {
@@ -407,13 +403,4 @@ export class Transport {
       if (!call.id && !call.leaveQueue) this.#attempt(call);
     }
   }
-}
-
-/** The error has no stack trace, which would take most of the time of a refusal, and would show no caller. */
-export function overloadError(): WardlockError {
-  const { stackTraceLimit } = Error;
-  Reflect.set(Error, "stackTraceLimit", 0);
-  const error = new WardlockError("unavailable", "the client is overloaded, and did not send the call");
-  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
-  return error;
 }

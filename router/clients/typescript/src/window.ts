@@ -1,4 +1,5 @@
 import { BusySet } from "./busy-map.js";
+import { CALL_OVERHEAD_BYTES } from "./call.js";
 import { Congestion } from "./congestion.js";
 import { Queue } from "./queue.js";
 import { now, sleep } from "./time.js";
@@ -43,6 +44,8 @@ export interface Outlet<Call> {
  * is answered, the cluster has kept up, and the calls before it no longer count.
  */
 export class Window<Call extends Windowed> {
+  /** The arrival of the oldest call that an intake holds back for lack of room, or infinity. */
+  heldSince = Number.POSITIVE_INFINITY;
   readonly #congestion: Congestion;
   readonly #outlet: Outlet<Call>;
   readonly #probe: ((call: Call) => Promise<unknown>) | undefined;
@@ -52,9 +55,7 @@ export class Window<Call extends Windowed> {
   /** The bytes in flight after the latest admission. The answers of one message do not lower it. */
   #peakBytes = 0;
   /** The size of the latest admitted call. */
-  #callBytes = 1;
-  /** A process that is behind starts thousands of calls before the first of them reaches the queue. */
-  #expected = 0;
+  #callBytes = CALL_OVERHEAD_BYTES;
   #turns = 0;
   #backlogAt = Number.NEGATIVE_INFINITY;
   #lastAborted: AbortSignal | undefined;
@@ -67,16 +68,18 @@ export class Window<Call extends Windowed> {
     this.#probe = probe;
   }
 
-  /** Announces a call that is yet to be prepared. Returns false if it would only queue until its caller gives up. */
-  expect(time: number, signal: AbortSignal | undefined, patience: number): boolean {
-    if (!this.#congestion.isHeavy(time) && !this.#hasBacklog(time)) return true;
-    if (this.#isShedding(time, signal, patience, this.#queue.size + this.#expected)) return false;
-    if (this.#expected++ === 0) {
-      void Promise.resolve().then(() => {
-        this.#expected = 0;
-      });
-    }
-    return true;
+  /** Whether the queue would stay shorter than a round trip with this many more calls. */
+  hasRoom(time: number, calls: number): boolean {
+    return this.#roundsFor(time, calls) < 1;
+  }
+
+  /** Whether a call would queue for too long, with this many others ahead of it that have not reached the window. */
+  isShedding(time: number, signal: AbortSignal | undefined, patience: number, ahead = 0): boolean {
+    const rounds = this.#roundsFor(time, ahead);
+    if (signal && this.#congestion.isHeavy(time) && rounds > 1) return true;
+    // The patience is only an estimate, so it never refuses a part of a burst.
+    const hasBacklog = time - this.#backlogAt <= BACKLOG_MEMORY;
+    return hasBacklog && rounds * this.#congestion.latency > patience * QUEUE_SHARE;
   }
 
   add(call: Call): void {
@@ -107,40 +110,34 @@ export class Window<Call extends Windowed> {
   onAnswer(call: Call, latency: number): void {
     const time = now();
     const oldest = this.#queue.first;
-    if (oldest && this.#timeInQueue(oldest, time) > MIN_BACKLOG_AGE) this.#backlogAt = time;
+    const queuedAt = oldest ? Math.min(oldest.startedAt, this.heldSince) : time;
+    if (this.#timeInQueue(queuedAt, time) > MIN_BACKLOG_AGE) this.#backlogAt = time;
     this.#congestion.onAnswer({ latency, bytes: call.bytes, inFlight: this.#peakBytes }, time);
   }
 
   /** Notes that the caller's signal has ended a call. */
-  onAbort(call: Call): void {
+  onAbort(call: Omit<Windowed, "limit" | "patience">): void {
     // A signal that ends many calls stands for one caller.
     if (call.request.signal === this.#lastAborted) return;
     this.#lastAborted = call.request.signal;
     const time = now();
-    const age = this.#timeInQueue(call, time);
+    const age = this.#timeInQueue(call.startedAt, time);
     this.#congestion.onAbort({ age, bytes: call.bytes, wasSent: !call.leaveQueue }, time);
   }
 
-  #hasBacklog(time: number): boolean {
-    return time - this.#backlogAt <= BACKLOG_MEMORY;
-  }
-
-  /** Whether a call with this many unsent ones ahead of it would queue for too long. */
-  #isShedding(time: number, signal: AbortSignal | undefined, patience: number, ahead: number): boolean {
+  /** Returns the round trips that it takes to send the queue and this many more calls. */
+  #roundsFor(time: number, calls: number): number {
     const size = this.#congestion.size(time);
-    const rounds = (ahead * this.#callBytes - Math.max(size - this.#bytes, 0)) / size;
-    if (signal && this.#congestion.isHeavy(time) && rounds > 1) return true;
-    // The patience is only an estimate, so it never refuses a part of a burst.
-    return this.#hasBacklog(time) && rounds * this.#congestion.latency > patience * QUEUE_SHARE;
+    return ((this.#queue.size + calls) * this.#callBytes - Math.max(size - this.#bytes, 0)) / size;
   }
 
   #isHopeless({ request, startedAt, limit, patience }: Call, oldest: Call): boolean {
-    if (this.#isShedding(startedAt, request.signal, patience, this.#queue.size)) return true;
-    return !this.#congestion.isActive(startedAt) && this.#timeInQueue(oldest, startedAt) > limit / 4;
+    if (this.isShedding(startedAt, request.signal, patience)) return true;
+    return !this.#congestion.isActive(startedAt) && this.#timeInQueue(oldest.startedAt, startedAt) > limit / 4;
   }
 
-  #timeInQueue(call: Call, time: number): number {
-    return time - Math.max(call.startedAt, this.#outlet.connectedSince());
+  #timeInQueue(queuedAt: number, time: number): number {
+    return time - Math.max(queuedAt, this.#outlet.connectedSince());
   }
 
   #admit(call: Call): void {
@@ -158,7 +155,7 @@ export class Window<Call extends Windowed> {
       const call = (takesNewest ? this.#queue.last : this.#queue.first) as Call;
       call.leaveQueue?.();
       call.leaveQueue = undefined;
-      if (this.#timeInQueue(call, time) > call.limit / 2) this.#outlet.refuse(call);
+      if (this.#timeInQueue(call.startedAt, time) > call.limit / 2) this.#outlet.refuse(call);
       else this.#admit(call);
     }
     if (this.#queue.first && !this.#probing) void this.#passWaits(this.#queue.first);
