@@ -58,6 +58,8 @@ final class Window {
     private final PeakRate grants = new PeakRate(System.nanoTime());
     /** The size while the lane sheds load. */
     private double shedSize = SIZE;
+    /** Whether the present overload has had its first late answer. */
+    private boolean hasShrunk;
     /** The time of the last acquire without its wait for a lock, and the least such time, which is no sign of load. */
     private long latencyNanos;
     private long leastLatencyNanos = Long.MAX_VALUE;
@@ -130,9 +132,13 @@ final class Window {
                 shedIfSlowFor(Math.max(call.wait.toNanos(), Overload.MIN_WAIT_NANOS));
             }
         }
-        if (overload.isShedding()) {
-            boolean isLate = latency > overload.targetNanos();
-            shedSize = Math.clamp(shedSize + (isLate ? -SHRINKAGE : GROWTH), floor(now), MAX_SIZE);
+        if (!overload.isShedding()) {
+            hasShrunk = false;
+        } else if (latency > overload.targetNanos() && !hasShrunk) {
+            shrinkAtOnce(now);
+        } else {
+            double change = latency > overload.targetNanos() ? -SHRINKAGE : GROWTH;
+            shedSize = Math.clamp(shedSize + change, floor(now), MAX_SIZE);
         }
     }
 
@@ -144,8 +150,14 @@ final class Window {
         boolean isSlow = latencyNanos > callersNanos / 2 && latencyNanos / 2 > leastLatencyNanos;
         if (isSlow && active.size() > MIN_SIZE && !overload.isShedding()) {
             overload.shed(callersNanos);
-            shedSize = floor(System.nanoTime());
+            shrinkAtOnce(System.nanoTime());
         }
+    }
+
+    /** Small steps from the usual size would take most of a second, in which every answer comes too late. */
+    private void shrinkAtOnce(long now) {
+        shedSize = floor(now);
+        hasShrunk = true;
     }
 
     /** Returns the size at which most of the peak rate is answered in time, by Little's law. */

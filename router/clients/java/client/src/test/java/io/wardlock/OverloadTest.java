@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
@@ -27,6 +28,7 @@ class OverloadTest {
     private volatile boolean isConnected = true;
     private final Intake intake = new Intake(loop, window, () -> isConnected);
     private final BlockingQueue<CompletableFuture<Void>> started = new LinkedBlockingQueue<>();
+    private final List<Call> calls = new ArrayList<>();
     private Call inFlight;
 
     @BeforeEach
@@ -136,6 +138,16 @@ class OverloadTest {
     }
 
     @Test
+    void theFirstLateAnswerOfAnOverloadNarrowsTheWindowAtOnce() {
+        calls.subList(100, calls.size()).forEach(window::deactivate);
+        window.overload.shed(SHORT.toNanos());
+        assertFalse(window.isFull());
+        inFlight.lastSent = Moment.in(SHORT.negated());
+        window.onSucceeded(inFlight, new Answer(1, 200, false, false, 0, Json.object(), List.of()));
+        assertTrue(window.isFull());
+    }
+
+    @Test
     void lateGrantsLeaveRoomForThePeakRate() {
         var answer = new Answer(1, 200, false, false, 0, Json.object(), List.of());
         inFlight.isAcquire = true;
@@ -195,6 +207,7 @@ class OverloadTest {
 
     private void takePlace() {
         inFlight = new Call("GET", "/config/a", null, LONG);
+        calls.add(inFlight);
         window.activate(inFlight);
     }
 
