@@ -16,7 +16,7 @@ const BACKLOG_MEMORY = 500;
 const QUEUE_SHARE = 0.125;
 
 interface Windowed {
-  readonly request: { readonly signal?: AbortSignal };
+  readonly request: { readonly signal?: AbortSignal; readonly waits?: boolean };
   readonly bytes: number;
   readonly startedAt: number;
   /** The time limit that the caller has set, or infinity. */
@@ -132,7 +132,8 @@ export class Window<Call extends Windowed> {
   }
 
   #isHopeless({ request, startedAt, limit, patience }: Call, oldest: Call): boolean {
-    if (this.isShedding(startedAt, request.signal, patience)) return true;
+    // The intake has admitted a wait on its arrival. By now, the rest of its own burst looks like a backlog.
+    if (!request.waits && this.isShedding(startedAt, request.signal, patience)) return true;
     return !this.#congestion.isActive(startedAt) && this.#timeInQueue(oldest.startedAt, startedAt) > limit / 4;
   }
 

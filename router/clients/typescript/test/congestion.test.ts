@@ -29,11 +29,13 @@ const BYTES = 4096;
 
 /** Returns an intake whose window has room for {@link PLACES} calls, and already has a number of them. */
 function intakeWith(count: number) {
-  const window = new Window(PLACES * BYTES, { start() {}, refuse() {}, connectedSince: () => -Infinity });
+  const refused: unknown[] = [];
+  const refuse = (call: unknown) => refused.push(call);
+  const window = new Window(PLACES * BYTES, { start() {}, refuse, connectedSince: () => -Infinity });
   const calls = Array.from({ length: count }, () => ({ request: {}, bytes: BYTES, startedAt: now(), limit: Infinity }));
   for (const call of calls) window.add(call);
   const patience = { estimate: Infinity };
-  return { window, calls, patience, intake: new Intake(window, patience) };
+  return { window, calls, refused, patience, intake: new Intake(window, patience) };
 }
 
 test("a burst is prepared only as fast as the window has room, in order of arrival", async () => {
@@ -44,6 +46,16 @@ test("a burst is prepared only as fast as the window has room, in order of arriv
   const order: number[] = [];
   await Promise.all(waiting.map((turn, number) => turn.then(() => order.push(number))));
   assert.deepEqual(order, [...waiting.keys()]);
+});
+
+test("the backlog of a burst does not refuse the part that the intake has held back", () => {
+  const { window, calls, refused } = intakeWith(10 * PLACES);
+  window.heldSince = now() - 200;
+  window.onAnswer(calls[0], 100);
+  const [acquire, other] = [true, false].map((waits) => ({ ...calls[0], request: { waits }, patience: 5000 }));
+  window.add(acquire);
+  window.add(other);
+  assert.deepEqual(refused, [other]);
 });
 
 test("a window that stays full holds an acquire back for half a second, unless its caller gives up", async () => {
