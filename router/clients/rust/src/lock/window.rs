@@ -2,7 +2,7 @@
 //!
 //! In such an overload every request would be granted just too late, and then cost a cancel as well. The client cannot see
 //! a caller's `timeout`, so it learns the callers' patience from the age at which they drop their requests. While that
-//! happens and answers are slow, a window limits the acquires in flight, so that they are answered in a quarter of that time.
+//! happens and answers are slow, a window limits the acquires in flight, so that they are answered in a part of that time.
 //! The others queue here, where giving up costs nothing. The newest goes first, because it has the most time left.
 //! If that queue is long, [`admit`] refuses the acquires with a short wait, before they have cost anything.
 //!
@@ -44,6 +44,11 @@ const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// The queue for such callers, as a share of the window. It refills the window after a batch of answers, but its time is
 /// lost to their work.
 const QUEUE_SHARE: f64 = 0.33;
+/// The share of the callers' patience in which an answer should come. The rest is for the queue, the work and the release.
+const TARGET_SHARE: f64 = 0.3;
+/// The share of the peak rate that the size keeps possible. A slow disk answers in large batches, so its peak is far above
+/// its mean, and a window for the whole peak would make most callers late.
+const KEPT_RATE: f64 = 0.5;
 const MIN_SIZE: f64 = 32.0;
 /// If two round trips at the smallest size are slow, the cause is no queue: the cluster itself has become slower.
 const FUTILE_ANSWERS: u32 = 2 * MIN_SIZE as u32;
@@ -87,13 +92,13 @@ impl Window {
 
     /// Returns the time in which an answer should come.
     fn target(&self, patience: Duration) -> Duration {
-        Duration::from_micros(self.least_target_us.load(Relaxed)).clamp(patience / 4, 2 * patience)
+        Duration::from_micros(self.least_target_us.load(Relaxed)).clamp(patience.mul_f64(TARGET_SHARE), 2 * patience)
     }
 
-    /// Returns the size at which the peak rate is answered within the target, by Little's law. A stall or an earlier
-    /// backlog makes a whole window of answers late, and without this floor the cluster would be half idle afterwards.
+    /// Returns the size at which the kept rate is answered within the target, by Little's law. A stall or an earlier
+    /// backlog makes a whole window of answers late, and without this floor the cluster would be almost idle afterwards.
     fn floor(&self, patience: Duration, now: Instant) -> f64 {
-        self.answers.events_in(self.target(patience), now).max(MIN_SIZE)
+        (KEPT_RATE * self.answers.events_in(self.target(patience), now)).max(MIN_SIZE)
     }
 
     /// Begins the limit if an answer shows a backlog that callers with this `wait` cannot afford. When the first of them

@@ -123,7 +123,7 @@ async fn short_waits_begin_the_limit_before_a_caller_gives_up() {
     }
     let results = join_all(tasks).await.into_iter().map(|result| result.expect("no panic"));
     let refused: Vec<_> = results.enumerate().filter(|(_, result)| *result == Err(Error::Overloaded.into())).collect();
-    // Hundreds of requests are in flight, and the answers take a quarter of the wait, after about 150 ms.
+    // Hundreds of requests are in flight, and the answers take longer than their target, after about 150 ms.
     assert!(refused.len() > 200 && refused[0].0 > 1_200, "{} from {:?}", refused.len(), refused.first());
 }
 
