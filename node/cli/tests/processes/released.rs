@@ -7,12 +7,13 @@
 //! it.
 //!
 //! `0.0.1.tar.gz` has cluster version 1, `0.4.0.tar.gz` and `0.4.0-etcd.tar.gz` have 5, those of 0.5.0 have 6,
-//! those of 0.6.0 have 7, and the others have 2. In those named `-access`, which have at least 3, the path under
-//! `denied` gets 403.
+//! those of 0.6.0 have 7, `0.7.0.tar.gz` has 8, and the others have 2. In those named `-access`, which have at least 3,
+//! the path under `denied` gets 403.
 //! `0.4.0-etcd.tar.gz` was written after an etcd lock, a `Put` on it and a waiting campaign. `0.5.0.tar.gz` has two jobs
 //! in a snapshot of format 8, and `0.5.0-jobs.tar.gz` has eight there and one that is only in the log. `0.6.0.tar.gz` has
 //! a snapshot of format 9, with a job that a session has acquired but not started. `0.6.0-etcd.tar.gz` has
-//! nine jobs, an etcd lock and a campaign.
+//! nine jobs, an etcd lock and a campaign. `0.7.0.tar.gz` has snapshots of format 10, and a transaction across shards
+//! both there and in the log.
 //!
 //! `0.2.0.backup` is a backup of the cluster `sample`, which `backup.rs` restores. It has `payments/rate` with three
 //! versions, a binary value, an empty one, a deleted path, a webhook with an owner and a dead letter, a policy in mode
@@ -20,7 +21,8 @@
 //! paths, and `0.2.0-config.json` gives the value and the number of versions of each. `0.3.0-config.backup` is of the
 //! same kind, but compressed, and encrypted to the throw-away key `0.3.0-config.identity`. `0.5.0-config.backup` has
 //! format 2, and also the jobs of `0.5.0.json`. So has `0.5.0-jobs-config.backup`, with those of `0.5.0-jobs.json`,
-//! and so have the two of 0.6.0, with those of `0.6.0.json` and `0.6.0-etcd.json`.
+//! and so have the two of 0.6.0, with those of `0.6.0.json` and `0.6.0-etcd.json`, and the compressed one of 0.7.0,
+//! with those of `0.7.0.json`.
 //!
 //! `0.6.0.surface.txt` lists the interface of that release, one item a line.
 //!
@@ -36,7 +38,7 @@
 mod surface;
 
 use std::{
-    env, fs,
+    cmp, env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -111,18 +113,25 @@ fn assert_contents(dev: &Dev, holds: &Value) {
     }
 }
 
-/// Waits until the cluster has raised its version by itself, and each node has recorded that.
-fn wait_for_oldest_version(data: &Path) {
-    let oldest = json!(ClusterVersion::OLDEST);
+/// Returns the cluster version that a data directory must reach by itself: its own, but at least the oldest one.
+fn due_version(data: &Path) -> Value {
+    let stored = read_json(&data.join("node-1/identity"))["format"].take();
+    cmp::max_by_key(stored, json!(ClusterVersion::OLDEST), Value::as_u64)
+}
+
+/// Waits until the cluster has this version, and each node has recorded that.
+fn wait_for_version(data: &Path, version: &Value) {
     // The admin socket also answers under an access policy.
     let socket = format!("unix:{}", data.join("node-1").display());
-    wait_until(&format!("the cluster version is {oldest}"), TIMEOUT, || {
+    wait_until(&format!("the cluster version is {version}"), TIMEOUT, || {
         let shown = wardlock().args(["cluster", "show", "-o", "json", "--server", &socket]).output().unwrap();
-        serde_json::from_slice::<Value>(&shown.stdout).is_ok_and(|cluster| cluster["clusterVersion"] == oldest)
+        serde_json::from_slice::<Value>(&shown.stdout).is_ok_and(|cluster| cluster["clusterVersion"] == *version)
     });
     for node in 1..=3 {
         let identity = data.join(format!("node-{node}/identity"));
-        wait_until(&format!("node {node} has format {oldest}"), TIMEOUT, || read_json(&identity)["format"] == oldest);
+        wait_until(&format!("node {node} has format {version}"), TIMEOUT, || {
+            read_json(&identity)["format"] == *version
+        });
     }
 }
 
@@ -134,10 +143,11 @@ fn opens_whole(archive: &Path) {
     assert!(unpacked.success(), "tar cannot unpack {}", archive.display());
     let data = dir.path().join("data");
     let mut holds = read_json(&archive.with_extension("").with_extension("json"));
+    let version = due_version(&data);
 
     let dev = Dev::start(&data, &["--shards", "4"]);
     assert_contents(&dev, &holds);
-    wait_for_oldest_version(&data);
+    wait_for_version(&data, &version);
 
     // New tokens and events come after the stored ones.
     let taken = dev.acquire("kept%2F1", holds["session"].as_str().unwrap());
@@ -153,7 +163,7 @@ fn opens_whole(archive: &Path) {
     holds["tokens"]["kept/1"] = taken["fencingToken"].clone();
     let dev = Dev::start(&data, &["--shards", "4"]);
     assert_contents(&dev, &holds);
-    wait_for_oldest_version(&data);
+    wait_for_version(&data, &version);
     assert!(dev.stop().success());
 }
 
@@ -238,6 +248,11 @@ fn data_of_0_6_0_keeps_its_etcd_lock() {
 }
 
 #[test]
+fn data_of_0_7_0_is_whole() {
+    opens_whole(&sample("0.7.0.tar.gz"));
+}
+
+#[test]
 fn a_backup_of_0_2_0_restores_every_value_with_its_versions() {
     restores_whole(&sample("0.2.0-config.backup"));
 }
@@ -257,6 +272,11 @@ fn a_backup_of_0_5_0_restores_its_values_and_jobs() {
 fn a_backup_of_0_6_0_restores_its_values_and_jobs() {
     restores_whole(&sample("0.6.0-config.backup"));
     restores_whole(&sample("0.6.0-etcd-config.backup"));
+}
+
+#[test]
+fn a_backup_of_0_7_0_restores_its_values_and_jobs() {
+    restores_whole(&sample("0.7.0-config.backup"));
 }
 
 /// Opens each archive and backup in the directory `OLD_DATA`, or else in `../data`.
