@@ -87,8 +87,9 @@ func newSocket(ctx context.Context, c connection, onMove func(*socket)) *socket 
 	s.ctx, s.drop = context.WithCancelCause(ctx)
 	s.out = newOutbox(c.conn.writeMessage, s.dropAfterWrite)
 	for class := range classUrgent {
-		s.room[class] = &window{size: windowSize{calls: maxActiveCalls}}
+		s.room[class] = newWindow(usualActiveCalls)
 	}
+	s.room[classCleanup] = newWindow(maxActiveCalls) // releases must keep up with the largest window of acquires
 	s.conn.SetReadLimit(maxAnswerBytes)
 	context.AfterFunc(s.ctx, func() { s.conn.CloseNow() })
 	go func() { s.dropAfterRead(s.read()) }()

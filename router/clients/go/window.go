@@ -24,6 +24,10 @@ type window struct {
 	queue    linked.List // of *queuedCall
 }
 
+func newWindow(usual int) *window {
+	return &window{size: windowSize{calls: usual, usual: usual}}
+}
+
 type queuedCall struct {
 	since    time.Time
 	latest   time.Time // if set, the call is refused after this time

@@ -11,7 +11,8 @@ import (
 
 func TestAFullWindowRefusesTheCallsThatItCannotServeInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &window{inFlight: maxActiveCalls, size: windowSize{calls: maxActiveCalls}}
+		w := newWindow(usualActiveCalls)
+		w.inFlight = usualActiveCalls
 		enter := func(ctx context.Context, limit time.Duration) <-chan error {
 			var deadline time.Time
 			if limit > 0 {
@@ -49,7 +50,7 @@ func TestAWindowKeepsMostOfTheRateInTimeAtTwiceTheCapacity(t *testing.T) {
 		{time.Millisecond, 0}, {4 * time.Millisecond, 0}, {time.Millisecond / 2, 60 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w, cluster := &window{size: windowSize{calls: maxActiveCalls}}, make(semaphore, 1)
+			w, cluster := newWindow(usualActiveCalls), make(semaphore, 1)
 			var inTime atomic.Int64
 			var calls sync.WaitGroup
 			for began := time.Now(); time.Since(began) < length; time.Sleep(test.service / 2) {
@@ -77,12 +78,12 @@ func TestAWindowKeepsMostOfTheRateInTimeAtTwiceTheCapacity(t *testing.T) {
 	}
 }
 
-// The cluster here answers each call in a fifth of its time, so the window keeps its full size.
+// The cluster here answers each call in a fifth of its time, so the window grows to its largest size.
 func TestALastingOverloadLeavesMostOfTheTimeForTheWork(t *testing.T) {
 	const limit, latency, work = 250 * time.Millisecond, 50 * time.Millisecond, 160 * time.Millisecond
 	const length = 3 * time.Second
 	synctest.Test(t, func(t *testing.T) {
-		w := &window{size: windowSize{calls: maxActiveCalls}}
+		w := newWindow(usualActiveCalls)
 		var inTime atomic.Int64
 		var calls sync.WaitGroup
 		for began := time.Now(); time.Since(began) < length; time.Sleep(latency / maxActiveCalls / 2) {
@@ -102,8 +103,14 @@ func TestALastingOverloadLeavesMostOfTheTimeForTheWork(t *testing.T) {
 		if capacity := int64(length / latency * maxActiveCalls); inTime.Load() < capacity*8/10 {
 			t.Errorf("%d of %d calls are in time", inTime.Load(), capacity)
 		}
-		if w.size.isOverloaded(time.Now().Add(shedMemory)) {
-			t.Error("the next burst does not get the long queue")
+		time.Sleep(2 * shedMemory)
+		for range 2 { // the first call ends the period of the last refusals
+			w.tryEnter()
+			w.leave()
+			time.Sleep(2 * shedMemory)
+		}
+		if w.size.isOverloaded(time.Now()) {
+			t.Error("the next burst does not get the usual window and the long queue")
 		}
 	})
 }
@@ -111,7 +118,7 @@ func TestALastingOverloadLeavesMostOfTheTimeForTheWork(t *testing.T) {
 func TestAStallLeavesRoomForTheRecentRate(t *testing.T) {
 	const limit, perPeriod = 250 * time.Millisecond, 200
 	now := time.Now()
-	size := windowSize{calls: maxActiveCalls, since: now}
+	size := windowSize{calls: usualActiveCalls, usual: usualActiveCalls, since: now}
 	answer := func(periods int, latency time.Duration) {
 		for range periods {
 			for range perPeriod {

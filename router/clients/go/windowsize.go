@@ -6,9 +6,12 @@ import (
 )
 
 const (
-	// maxActiveCalls limits the calls of each class that the gateway works on, so that a burst queues in the process,
+	// usualActiveCalls limits the calls of each class that the gateway works on, so that a burst queues in the process,
 	// where keep-alives can pass it.
-	maxActiveCalls = 512
+	usualActiveCalls = 512
+	// maxActiveCalls applies in a lasting overload, whose refused calls keep the process busy. Answers then wait to be
+	// read, and the usual number of calls would leave a fast cluster idle.
+	maxActiveCalls = 1024
 	minActiveCalls = 32
 	// sizePeriod is the time between two changes of a window's size.
 	sizePeriod = 100 * time.Millisecond
@@ -25,7 +28,7 @@ const (
 // It keeps room for the recent rate of answers. A stall makes a whole window of them late, and without this floor the
 // cluster would be half idle afterwards.
 type windowSize struct {
-	calls int
+	calls, usual int
 	// base is the latency without a queue. A distant or slow cluster needs more calls in flight, not fewer.
 	base time.Duration
 	// limit is the time that the latest call with a deadline had.
@@ -67,7 +70,11 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 	}
 	// Missed calls count only if nothing is answered, because those of one dead shard must not hold up the others.
 	if isSlow := s.slow > s.fast || !hasAnswers && s.missed > 0; !isSlow {
-		s.calls = min(s.calls+s.calls/4, maxActiveCalls)
+		most := s.usual
+		if now.Before(s.shedsUntil) || inFlight > s.usual {
+			most = maxActiveCalls
+		}
+		s.calls = min(s.calls+s.calls/4, most)
 	} else if inFlight > minActiveCalls {
 		floor := int(s.answers / rateMemory.Seconds() * (s.limit / 4).Seconds()) // by Little's law
 		s.calls = max(min(s.calls, inFlight)*2/3, min(floor, s.calls), minActiveCalls)
@@ -80,5 +87,5 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 
 // isOverloaded reports whether a queue is a lasting backlog, and no longer a burst.
 func (s *windowSize) isOverloaded(now time.Time) bool {
-	return s.calls < maxActiveCalls || now.Before(s.shedsUntil)
+	return s.calls != s.usual || now.Before(s.shedsUntil)
 }
