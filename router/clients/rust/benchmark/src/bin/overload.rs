@@ -25,6 +25,9 @@ const OVERLOADS: usize = 3;
 /// The numbers of callers among which one reaches the best rate.
 const CALLERS: [usize; 6] = [128, 256, 384, 512, 1_024, 2_048];
 
+/// The number in the next lock's name. It runs through all rounds, because a name that is in the history costs less.
+static NEXT_NAME: AtomicU64 = AtomicU64::new(0);
+
 /// One kind of load, with its counts.
 struct Round {
     client: Client,
@@ -138,7 +141,8 @@ impl Round {
 
     /// Returns whether the call has succeeded in time.
     async fn call(&self, arrival: Instant, wait: Duration) -> bool {
-        let (name, due) = (format!("overload/{}", self.started.fetch_add(1, Relaxed)), arrival + self.deadline);
+        self.started.fetch_add(1, Relaxed);
+        let (name, due) = (format!("overload/{}", NEXT_NAME.fetch_add(1, Relaxed)), arrival + self.deadline);
         // A call cannot return before it has begun.
         let earliest_end = due.max(Instant::now());
         let locked = timeout_at(due, self.client.lock(&name).wait(wait).run(async |_| ())).await;
