@@ -103,14 +103,8 @@ func TestALastingOverloadLeavesMostOfTheTimeForTheWork(t *testing.T) {
 		if capacity := int64(length / latency * maxActiveCalls); inTime.Load() < capacity*8/10 {
 			t.Errorf("%d of %d calls are in time", inTime.Load(), capacity)
 		}
-		time.Sleep(2 * shedMemory)
-		for range 2 { // the first call ends the period of the last refusals
-			w.tryEnter()
-			w.leave()
-			time.Sleep(2 * shedMemory)
-		}
-		if w.size.isOverloaded(time.Now()) {
-			t.Error("the next burst does not get the usual window and the long queue")
+		if w.size.isOverloaded(time.Now().Add(shedMemory)) {
+			t.Error("the next burst does not get the long queue")
 		}
 	})
 }

@@ -87,5 +87,5 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 
 // isOverloaded reports whether a queue is a lasting backlog, and no longer a burst.
 func (s *windowSize) isOverloaded(now time.Time) bool {
-	return s.calls != s.usual || now.Before(s.shedsUntil)
+	return s.calls < s.usual || now.Before(s.shedsUntil)
 }
