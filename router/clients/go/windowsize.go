@@ -71,6 +71,7 @@ func (s *windowSize) adapt(now time.Time, inFlight int) {
 	// Missed calls count only if nothing is answered, because those of one dead shard must not hold up the others.
 	if isSlow := s.slow > s.fast || !hasAnswers && s.missed > 0; !isSlow {
 		most := s.usual
+		// The larger size may end the refusals, so it stays for as long as it is used.
 		if now.Before(s.shedsUntil) || inFlight > s.usual {
 			most = maxActiveCalls
 		}
