@@ -4,7 +4,8 @@ A request can ask to wait for a month. A watch without `wait` never ends. A writ
 504 on a busy machine. All of this is correct, but does not test the API description. So the hooks shorten waits, give
 each watch a `wait`, and lengthen every valid timeout.
 
-OpenAPI cannot express that two valid parameters exclude each other. The hooks drop the second one.
+OpenAPI cannot express that two valid parameters exclude each other. The hooks drop the second one. They also
+drop the parameters that the description allows only on a socket.
 
 The gateway accepts a number in quotes, a duration with a unit, and 0 or 1 for a flag. The description names only one
 form of each, so that generated clients use it. The other forms are not invalid, so the hooks skip requests that use them.
@@ -48,6 +49,7 @@ NUMBERS |= {"seq", "low"}
 DURATIONS = {"timeout", "wait", "lockDelay", "ttl", "maxAge", "X-Wardlock-Timeout"}
 SEQ_END = 1 << 48
 FLAGS = {"raw", "versions", "history", "held", "contended", "healthy", "tightest"}
+SOCKET_ONLY = {"/api/v1/config:snapshot": ("versions", "follow", "since"), "/api/v1/services/{service}": ("brief",)}
 
 
 def number(value):
@@ -161,6 +163,12 @@ def before_call(ctx, case, kwargs):
         case.path_parameters["jobName"], case.body["lockId"] = JOB
     if case.query:
         stale_or_no_age(case.query)
+    # In an invalid request, a dropped parameter could be the one that makes it invalid.
+    if case.meta.generation.mode.is_positive:
+        for name in SOCKET_ONLY.get(case.operation.path, ()):
+            (case.query or {}).pop(name, None)
+        if isinstance(case.body, dict) and "lockId" in case.body:
+            case.body.pop("lockDelayOnly", None)
     timeout = number(case.headers.get("X-Wardlock-Timeout", TIMEOUT))
     if timeout is not None and 0.1 <= timeout <= TIMEOUT:
         case.headers["X-Wardlock-Timeout"] = str(TIMEOUT)
