@@ -116,7 +116,7 @@ MISTAKES = {
     "service.loadBalancerSourceRanges={192.0.2.0/24}": "need service.type",
     "recover.enabled=true": "whose volumes are left",
     "recover.enabled=true,recover.from={4}": "no node 4",
-    "recover.enabled=true,recover.from={1},recover.wait=soon": "a time such as 10m",
+    "recover.enabled=true,recover.from={1},recover.confirm=true,recover.wait=soon": "a time such as 10m",
     r"podLabels.app\.kubernetes\.io/name=a": "cannot be changed",
     "certificates.source=certmanager": "must be one of",
     "certificates.hosts={a.example:7400}": "without a scheme or a port",
