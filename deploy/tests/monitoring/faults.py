@@ -352,6 +352,19 @@ def failed_job(cluster):
     cluster.command("job", "reset", "report")
 
 
+@fault("ScheduledJobHangs", culprit="name=report;")
+def hanging_job(cluster):
+    """The run still has the lock when another host comes for the next one."""
+    run = {"lockId": cluster.call("/jobs/report/acquire", {"sessionId": cluster.session(), "atLeast": 1})["lockId"]}
+    cluster.call("/jobs/report/start", run | {"atLeast": 1})
+    cluster.call("/jobs/report/confirm", run)
+    time.sleep(1.5)
+    status, text = request(f"{cluster.front}/api/v1/jobs/report/acquire", {"sessionId": cluster.session(), "atLeast": 1})
+    assert status == 409, text
+    yield
+    cluster.call("/jobs/report/finish", run | {"outcome": "succeeded"})
+
+
 @fault("SessionsAtRisk")
 def late_clients(cluster):
     def late(_):
