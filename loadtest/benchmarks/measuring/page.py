@@ -28,6 +28,14 @@ HEADLINES = {"sustained", "everyday 200", "faults"}
 
 
 @dataclass
+class Labels:
+    """How the page names the build and the machine."""
+
+    build: str
+    machine: str
+
+
+@dataclass
 class Section:
     """A section of the page."""
 
@@ -46,7 +54,7 @@ def merge(page: str, measured: list[Section]) -> str:
     return "\n".join([*parts, *complete.values()])
 
 
-def headlines(page: str, heading: str, bench: Bench, label: str) -> str:
+def headlines(page: str, heading: str, bench: Bench, labels: Labels) -> str:
     """Replaces the first list below a heading with the main figures, and the paragraph after it with their origin."""
 
     def span(name: str, *keys: str) -> str:
@@ -59,38 +67,37 @@ def headlines(page: str, heading: str, bench: Bench, label: str) -> str:
 - **{span("sustained", "ops/s")} operations/s** are sustained for minutes, 80 % of them reads, with a p99 of {span("sustained", "write p99")} ms for writes and {span("sustained", "read p99")} ms for reads.
 - **A failover takes {span("faults", "kill median", "kill max")} seconds** (median to longest) when a node is killed, and your locks stay held.
 
-Three nodes and the load generator share {cores()}. The network is loopback, and each write is synced to a disk that
-takes {span("disk", "ms")} ms for it. The build is {label}.
+Three nodes and the load generator share {labels.machine}. The network is loopback, and each write is synced to a disk that
+takes {span("disk", "ms")} ms for it. The build is {labels.build}.
 """
     start = page.index("\n- ", page.index(f"{heading}\n")) + 1
     _figures, _origin, after = page[start:].split("\n\n", 2)
     return f"{page[:start]}{text}\n{after}"
 
 
-def cores() -> str:
+def processor() -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    name = re.sub(r"\((R|TM)\)| Processor", "", model[1]) if model else os.uname().machine
-    return f"{len(os.sched_getaffinity(0))} cores of {name}"
+    return re.sub(r"\((R|TM)\)| Processor", "", model[1]) if model else os.uname().machine
 
 
-def origin(bench: Bench, label: str) -> str:
+def origin(bench: Bench, labels: Labels) -> str:
     """Says which build and machine the measurements are from."""
     results = bench.results
     ran = {peer for peer in PEERS for name in list(results.values) if peer in name and results.rounds(name)}
     peers = [f"{title} {bench.version(peer)}" for peer, title in PEERS.items() if peer in ran]
     steal = [value for figures in results.values.values() for value in figures["steal %"].values()]
     return f"""\
-- **Machine:** {cores()}, shared by all servers and the load generator, with {statistics.mean(steal or [0]):.1f} % CPU steal.
+- **Machine:** {labels.machine}, shared by all servers and the load generator, with {statistics.mean(steal or [0]):.1f} % CPU steal.
 - **Disk and network:** {results.median("disk", "ms")} ms to write and sync 4 KiB, and loopback. [Emulated delays](#emulated-delays) show slower ones.
-- **Versions:** {"; ".join([label, *peers])}.
+- **Versions:** {"; ".join([labels.build, *peers])}.
 - **Figures:** medians of {max((turn for name in list(results.values) for turn in results.rounds(name)), default=0) or 1} [rounds](#method). Brackets give the lowest and the highest round."""
 
 
 class Writer:
     """Formats figures, and remembers which measurements each section has read."""
 
-    def __init__(self, results: Results) -> None:
-        self.results = results
+    def __init__(self, results: Results, machine: str) -> None:
+        self.results, self.machine = results, machine
         self.used: set[str] = set()
 
     def median(self, name: str, key: str) -> str:
@@ -112,7 +119,7 @@ class Writer:
         found = sorted(filter(self.results.rounds, self.used))
         if unanswered := self.results.unanswered(found):
             text += f"\nOperations without a response: {unanswered}.\n"
-        text += f"\nMeasured with `figures --only {groups}` on [{cores()}](#machine-and-versions).\n"
+        text += f"\nMeasured with `figures --only {groups}` on [{self.machine}](#machine-and-versions).\n"
         return Section(title, f"## {title}\n\n{text}", found, sorted(self.used.difference(found)))
 
 
@@ -258,9 +265,9 @@ A gateway needs {writer.median("fleet", "idle KiB")} KiB for an idle connection,
 """
 
 
-def sections(bench: Bench, label: str) -> list[Section]:
+def sections(bench: Bench, labels: Labels) -> list[Section]:
     """If all sections are complete, one more names the origin of all. Otherwise each names its own."""
-    writer = Writer(bench.results)
+    writer = Writer(bench.results, labels.machine)
     compared = "each-1k each-10k shared sockets"
     done = [
         writer.section("Everyday loads", "everyday", everyday),
@@ -272,7 +279,7 @@ def sections(bench: Bench, label: str) -> list[Section]:
         writer.section("Details of the comparison", f"{compared} steady", comparison_details),
     ]
     if not any(section.missing for section in done):
-        return [*done, Section(MACHINE, f"## {MACHINE}\n\n{origin(bench, label)}\n", ["disk"], [])]
+        return [*done, Section(MACHINE, f"## {MACHINE}\n\n{origin(bench, labels)}\n", ["disk"], [])]
     for section in done:
-        section.text += f"\n{origin(bench, label)}\n"
+        section.text += f"\n{origin(bench, labels)}\n"
     return done
