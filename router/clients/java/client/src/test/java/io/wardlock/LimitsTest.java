@@ -76,7 +76,7 @@ class LimitsTest extends ClusterTest {
         client.lock(name).close();
         held.get(16_000).close();
         assertTrue(Futures.await(waits.get(16_000)).isHeld());
-        rival.close();
+        burst(held.size(), i -> held.get(i).releaseAsync()).forEach(Futures::await);
         assertTrue(waits.stream().map(Futures::await).allMatch(Guard::isHeld));
     }
 
