@@ -112,3 +112,20 @@ def test_more_locks_and_waits_than_a_session_and_a_socket_take(
         assert not any(lock.lost for lock in await waits)
 
     asyncio.run(main())
+
+
+def test_waits_that_queue_in_the_client_outlast_a_gateway_with_nothing_to_say(
+    wardlock_url: str, rival: Client, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("wardlock._link.MAX_ACQUIRE_BYTES", 1)
+    names = [f"{name}/{index}" for index in range(12)]
+    held = [rival.lock(each).acquire() for each in names]
+    with ThreadPoolExecutor(len(names)) as pool, Client(wardlock_url, ttl=600) as client:
+        client.lock(name).acquire().release()
+        with monkeypatch.context() as patch:
+            patch.setattr("wardlock._link.GIVE_UP", 1.0)
+            waits = [pool.submit(client.lock(each).acquire) for each in names]
+            eventually(lambda: any(wait.done() for wait in waits) or all(waiters(rival, each) for each in names))
+        for lock, wait in zip(held, waits, strict=True):
+            lock.release()
+            wait.result(PATIENCE).release()
