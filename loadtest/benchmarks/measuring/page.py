@@ -75,7 +75,7 @@ takes {span("disk", "ms")} ms for it. The build is {labels.build}.
     return f"{page[:start]}{text}\n{after}"
 
 
-def processor() -> str:
+def cpu_model() -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     return re.sub(r"\((R|TM)\)| Processor", "", model[1]) if model else os.uname().machine
 

@@ -196,14 +196,14 @@ class Link:
         if self._overflow:
             await self._overflow.close()
 
-    def _excuse_queueing(self, call: Call) -> None:
+    def _postpone_give_up(self, call: Call) -> None:
         """Keep the time in a window's queue from counting as time without service."""
         # The waits ahead of a wait get no answer while their locks are held, so their silence says nothing.
         served = now() if call.wait and self.connected else self._last_served
         call.give_up = max(call.give_up, served + GIVE_UP)
 
     def _admit(self, call: Call) -> None:
-        self._excuse_queueing(call)
+        self._postpone_give_up(call)
         self._enqueue(call)
 
     def _enqueue(self, call: Call) -> None:
@@ -263,7 +263,7 @@ class Link:
             elif self._socket:
                 self._dialer.abort_if(self._socket, lambda: id in self._in_flight and call.silent_since == silent_since)
         if call in self._plain_calls or call in self.acquires:
-            self._excuse_queueing(call)
+            self._postpone_give_up(call)
         if not self.connected:  # A process that is too busy to connect does not blame the gateway.
             call.give_up = max(call.give_up, self.runner.loop.last_stall + self._dialer.timeout)
         if time < call.cutoff and (time < call.give_up or in_flight or call.persistent):
